@@ -51,7 +51,9 @@ if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
 
 PARTS = ("physical", "delta", "logical", "barman", "incremental", "wal", "walpeers")
-OURS, THEIRS, THEIRS_ZSTD = "ours", "gz", "zst"
+OURS = "ours"
+THEIRS = "gz"
+THEIRS_ZSTD = "zst"
 
 
 ALWAYS = {
@@ -109,7 +111,8 @@ def logical(bed: Bed, rounds: int) -> Iterator[tuple[Run, Run, Run]]:
 
 
 def physical_figures(found: dict[str, tuple[Run, Run]]) -> dict[str, float]:
-    (backup, restore), (zstd, zstd_restore) = found[OURS], found[THEIRS_ZSTD]
+    backup, restore = found[OURS]
+    zstd, zstd_restore = found[THEIRS_ZSTD]
     return {
         **({"physical_vs_pgbackrest": round(found[THEIRS][0].seconds / backup.seconds, 2)} if THEIRS in found else {}),
         "physical_vs_pgbackrest_zstd": round(zstd.seconds / backup.seconds, 2),
@@ -173,7 +176,8 @@ def measure(args: argparse.Namespace, folder: Path, known: Measured) -> None:
 
 def beside(args: argparse.Namespace, bed: Bed, known: Measured) -> None:
     """What is measured on the PostgreSQL that the peers of Debian 12 know."""
-    runs, figures = known.runs, known.figures
+    runs = known.runs
+    figures = known.figures
     if "physical" in args.parts:
         with known.part("physical"):
             for found in physical(bed, args.rounds, gzip=not args.zstd_only):

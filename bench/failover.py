@@ -127,7 +127,8 @@ def resumed(series: Series, args: argparse.Namespace) -> dict[str, int]:
 
 def measure(series: Series, args: argparse.Namespace) -> None:
     """Every wanted fault, so many times, on every wanted place."""
-    cluster, say = series.bench.cluster, series.bench.say
+    cluster = series.bench.cluster
+    say = series.bench.say
     nodes = [cluster.node_of(name) for name in cluster.instances()]
     places = wanted(args.operator, cluster.node_of(cluster.primary), nodes, each=args.each_node)
     plan = taking_turns(resumed(series, args))
@@ -160,7 +161,8 @@ def ours(ground: Ground, args: argparse.Namespace, logs: Path, found: list[Recor
 def peers(ground: Ground, args: argparse.Namespace, logs: Path, found: list[Record]) -> None:
     """The runs on the peer's clusters, which are taken away afterwards, into `found`."""
     every = ("default", "fastest") if args.peer_settings == "both" else (args.peer_settings,)
-    image, count = load_image(ground), args.peer_clusters
+    image = load_image(ground)
+    count = args.peer_clusters
     groups = [
         [Peer(ground, f"{args.namespace}-{args.peer}-{settings}-{n}", settings, image) for n in range(count)]
         for settings in every
@@ -176,13 +178,15 @@ def peers(ground: Ground, args: argparse.Namespace, logs: Path, found: list[Reco
 
 
 def _peers_runs(some: Sequence[Peer], args: argparse.Namespace, logs: Path, found: list[Record]) -> None:
-    alone, local = len(some) == 1, some[0].ground.nodes
+    alone = len(some) == 1
+    local = some[0].ground.nodes
     nodes = local if alone or local is None else parallel_series.Shared(local, len(some))
 
     def series(peer: Peer) -> Series:
         bench = Bench(peer.cluster, nodes, logs / peer.namespace, idle=args.idle)
         if not alone:
-            bench.slower, bench.whole_within = parallel_series.SLOWER, parallel_series.WHOLE_WITHIN
+            bench.slower = parallel_series.SLOWER
+            bench.whole_within = parallel_series.WHOLE_WITHIN
         # Apart from runs alone: more work on the same processors prolongs what takes no time-out.
         named = f"{peer.settings}{' idle' if args.idle else ''}{'' if alone else ' together'}"
         return Series(bench, peer.recover, args.peer, named, revision(), args.records, found)

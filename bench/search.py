@@ -37,7 +37,8 @@ async def measure(pipeline: Pipeline, rows: int, rate: int, seconds: int) -> dic
     result = {"rows": rows, "copied_rows_per_second": rows / (time.monotonic() - started)}
 
     say("steady load")
-    stop, lags = asyncio.Event(), []
+    stop = asyncio.Event()
+    lags = []
     writing = asyncio.create_task(pipeline.write(rows, rate, stop))
     for _ in range(seconds):
         committed = await _probe(pipeline)
@@ -69,7 +70,8 @@ async def measure(pipeline: Pipeline, rows: int, rate: int, seconds: int) -> dic
 async def _probe(pipeline: Pipeline) -> float:
     """Commit a new row, wait until the index has it, and return the time of the commit."""
     key = await pipeline.server.value("INSERT INTO items (id) SELECT least(min(id), 0) - 1 FROM items RETURNING id")
-    committed, path = time.monotonic(), f"/{pipeline.index}/_mget"
+    committed = time.monotonic()
+    path = f"/{pipeline.index}/_mget"
     await until(lambda: pipeline.engine.request("POST", path, {"ids": [key]})["docs"][0]["found"], "the new row")
     return committed
 

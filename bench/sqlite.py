@@ -79,7 +79,8 @@ class Benchmark:
         self.size, self.totals = self.database.stat().st_size, sqlite_totals(self.database)
 
     def backup(self) -> None:
-        store, restored = self.folder / "store", self.folder / "restored.db"
+        store = self.folder / "store"
+        restored = self.folder / "restored.db"
         store.mkdir()
         self._matriarch("Matriarch backup", "backup", "--url", f"file:{self.database}", "--store", store)
         self._matriarch("Matriarch restore", "restore", "--store", store, "--to", f"file:{restored}")
@@ -114,7 +115,8 @@ class Benchmark:
         with _migration_target(name, port, tables) as url:
             self._matriarch(name, "migrate", "deploy", "--url", url, "--migrations", history, "--no-backup")
         if self.with_peers:
-            cli, name = prisma.ensure(), "Prisma migrate deploy"
+            cli = prisma.ensure()
+            name = "Prisma migrate deploy"
             schema = sqlite_data.write_prisma_schema(history.parent)
             with _migration_target(name, port, tables) as url:
                 command = [*cli.command, "migrate", "deploy", "--schema", schema]
@@ -207,7 +209,8 @@ def run_parts(benchmark: Benchmark, parts: Sequence[str], size: int) -> None:
 
 def report(benchmark: Benchmark) -> dict[str, float]:
     """Print the runs and the comparisons as Markdown, and return the numbers for the JSON line."""
-    runs, rows = benchmark.runs, sum(totals[0] for totals in benchmark.totals)
+    runs = benchmark.runs
+    rows = sum(totals[0] for totals in benchmark.totals)
     print(f"{benchmark.size / 1e6:.0f} MB, {rows} rows, {MIGRATIONS} migrations, {os.cpu_count()} CPUs\n")
     print("| run | s | CPU s | MiB peak | MB stored |\n|---|---|---|---|---|")
     for one in runs.values():

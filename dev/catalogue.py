@@ -84,7 +84,8 @@ def main() -> int:
     parser.add_argument("--check", action="store_true", help="compare only")
     parser.add_argument("--version", choices=VERSIONS, default=VERSIONS[0], help="the major version")
     options = parser.parse_args()
-    made, target = text(options.version), FOLDER / f"catalogue_{options.version}.py"
+    made = text(options.version)
+    target = FOLDER / f"catalogue_{options.version}.py"
     if target.exists() and target.read_text() == made:
         return 0
     if options.check:

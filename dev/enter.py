@@ -19,25 +19,23 @@ import warnings  # noqa: F401 - os.execvpe imports it, but only after the root h
 from dataclasses import dataclass, field
 from pathlib import Path
 
-CLONE_NEWNS, CLONE_NEWUTS, CLONE_NEWIPC, CLONE_NEWPID, CLONE_NEWNET = (
-    0x20000,
-    0x4000000,
-    0x8000000,
-    0x20000000,
-    0x40000000,
-)
-MS_RDONLY, MS_NOSUID, MS_NODEV, MS_NOEXEC, MS_REMOUNT, MS_BIND, MS_REC, MS_PRIVATE = (
-    1,
-    2,
-    4,
-    8,
-    32,
-    4096,
-    16384,
-    1 << 18,
-)
+CLONE_NEWNS = 0x20000
+CLONE_NEWUTS = 0x4000000
+CLONE_NEWIPC = 0x8000000
+CLONE_NEWPID = 0x20000000
+CLONE_NEWNET = 0x40000000
+MS_RDONLY = 1
+MS_NOSUID = 2
+MS_NODEV = 4
+MS_NOEXEC = 8
+MS_REMOUNT = 32
+MS_BIND = 4096
+MS_REC = 16384
+MS_PRIVATE = 1 << 18
 MNT_DETACH = 2
-PR_SET_PDEATHSIG, PR_CAPBSET_DROP, PR_SET_NO_NEW_PRIVS = 1, 24, 38
+PR_SET_PDEATHSIG = 1
+PR_CAPBSET_DROP = 24
+PR_SET_NO_NEW_PRIVS = 38
 DEVICES = ("null", "zero", "full", "random", "urandom", "tty")
 
 _libc = ctypes.CDLL(None, use_errno=True)
@@ -73,7 +71,8 @@ def _mount(source: str, target: str, kind: str, flags: int = 0, data: str = "") 
 
 
 def _bind(source: str, target: str, *, read_only: bool) -> None:
-    inside, outside = Path(target), Path(source)
+    inside = Path(target)
+    outside = Path(source)
     if not inside.exists():
         if outside.is_dir():
             inside.mkdir(parents=True)
@@ -144,7 +143,8 @@ def _become(spec: Spec, argv: list[str]) -> None:
 
 
 def main() -> int:
-    spec, argv = Spec(**json.loads(sys.argv[1])), sys.argv[2:]
+    spec = Spec(**json.loads(sys.argv[1]))
+    argv = sys.argv[2:]
     if spec.netns:
         with Path(spec.netns).open() as f:
             _check(_libc.setns(f.fileno(), CLONE_NEWNET), f"enter {spec.netns}")

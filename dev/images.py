@@ -428,7 +428,8 @@ def build(recipe: Recipe) -> Image:
         with contextlib.suppress(FileNotFoundError):
             os.utime(image.archive)  # the newest are kept
             return image
-        runtime_name, parent = _runtime(copy), _parent(copy)
+        runtime_name = _runtime(copy)
+        parent = _parent(copy)
         with lock(CACHE / f"build-{copy.name}.lock"):
             if not _exists(image.name):
                 arguments = _build_arguments(copy)

@@ -51,8 +51,10 @@ class OpenSearch(StoreServer):
 
     def start(self, timeout: float = 180.0) -> None:
         """Start the node unless it runs, and wait until its indexes are available."""
-        environment, folder = install(), Path(self.folder)
-        home, config = environment / "libexec/opensearch", folder / "config"
+        environment = install()
+        folder = Path(self.folder)
+        home = environment / "libexec/opensearch"
+        config = folder / "config"
         shutil.copytree(home / "config", config, dirs_exist_ok=True)
         (config / "jvm.options").write_text(f"{_JVM}-Djava.io.tmpdir={folder}\n")
         settings = {

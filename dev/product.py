@@ -221,7 +221,8 @@ class Database:
 
 def one_shot(kubectl: Kubectl, manifest: Object, namespace: str, *, timeout: float, tick: Progress = None) -> Object:
     """Applies a Backup or a Restore and waits for its end; raises DevError with its own words when it failed."""
-    kind, name = manifest["kind"], manifest["metadata"]["name"]
+    kind = manifest["kind"]
+    name = manifest["metadata"]["name"]
     kubectl.apply(manifest, namespace=namespace)
 
     def seen() -> Object | None:

@@ -292,9 +292,11 @@ def _compile(program: Program, half: Path) -> None:
     log.parent.mkdir(parents=True, exist_ok=True)
     if program.folder:
         env["GOFLAGS"] = "-buildvcs=false -mod=readonly"
-        words, cwd = ["go", "build", "-o", str(half / program.name), "."], program.folder
+        words = ["go", "build", "-o", str(half / program.name), "."]
+        cwd = program.folder
     else:
-        words, cwd = ["go", "install", f"{program.module}@{program.version}"], half
+        words = ["go", "install", f"{program.module}@{program.version}"]
+        cwd = half
     # What `-s` would leave out of the program need not be made first: a sixth of the time.
     flags = ["-ldflags", program.ldflags, "-gcflags", "all=-dwarf=false", "-tags", program.tags]
     words[2:2] = [*flags, *(f"-gcflags={pattern}=-dwarf=false -N -l" for pattern in program.unoptimized)]

@@ -84,7 +84,8 @@ class S3Server(StoreServer):
 
     def user(self, bucket: str, *actions: str) -> tuple[str, str]:
         """Access key and secret of a new identity that may do exactly this (`s3:GetObject` and so on) in a bucket."""
-        access, secret = secrets.token_hex(10), secrets.token_urlsafe(30)
+        access = secrets.token_hex(10)
+        secret = secrets.token_urlsafe(30)
         words: list[object] = [programs.ensure(NAME), "admin", "--endpoint-url", self.endpoint, "--region", REGION]
         words += ["--allow-insecure"] if self.tls else []
         words += ["create-user", "--access", access, "--secret", secret, "--role", "user"]

@@ -63,7 +63,8 @@ BLOCKING_CHAIN = (
 @contextlib.contextmanager
 def sample_cluster(ground: cluster.Ground) -> Iterator[Cluster]:
     """Create the cluster `orders` with CodePal's rows, a backup schedule and a Migration."""
-    kubectl, s3 = Kubectl(ground.kubeconfig), ground.s3()
+    kubectl = Kubectl(ground.kubeconfig)
+    s3 = ground.s3()
     install.Helm(ground.kubeconfig).install(install.values(ground.load_images()))
     say("creating the cluster")
     own_namespace(kubectl, NAMESPACE, empty=True)

@@ -110,7 +110,8 @@ def check(run: Run) -> Result:
         text, seconds, code = _searched(folder, run.limit)
         if code == -signal.SIGXCPU:
             return Result(run, None, 0, seconds, note=f"more than {run.limit:.0f} s")
-        errors, states = re.search(r"errors: (\d+)", text), re.search(r"(\d+) states, stored", text)
+        errors = re.search(r"errors: (\d+)", text)
+        states = re.search(r"(\d+) states, stored", text)
         if errors is None or states is None:
             raise ModelError(f"{run.name}: the checker ended with {code} and said {text[-500:]!r}")
         found = errors.group(1) != "0"

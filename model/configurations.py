@@ -34,7 +34,10 @@ class Mutant:
     limit: float = 100.0
 
 
-PROTOCOL, READS, HALVES, REPLACE = "protocol.pml", "reads.pml", "halves.pml", "replace.pml"
+PROTOCOL = "protocol.pml"
+READS = "reads.pml"
+HALVES = "halves.pml"
+REPLACE = "replace.pml"
 
 CONFIGURATIONS = (
     Configuration(

@@ -174,7 +174,8 @@ def _lease(entries: Sequence[Entry], members: dict[str, list[Entry]]) -> Iterato
         if (other := holders.setdefault(line.epoch, line.holder)) != line.holder:
             yield Finding(entry, f"epoch {line.epoch} has two holders, {other} and {line.holder} (I1)")
     for before, entry in itertools.pairwise(ordered):
-        base, line = before.line.lease, entry.line
+        base = before.line.lease
+        line = entry.line
         if base == line.lease:
             continue
         back = line.epoch < base.epoch or line.claimed < base.claimed
@@ -249,7 +250,8 @@ def main() -> int:
         print("no transitions in these logs", file=sys.stderr)
         return 2
     found = replay(entries)
-    illegal, missing = [f for f in found if not f.missing], [f for f in found if f.missing]
+    illegal = [f for f in found if not f.missing]
+    missing = [f for f in found if f.missing]
     for word, findings in (("illegal", illegal), ("missing", missing)):
         if findings:
             more = f"; {len(findings) - 1} more follow" if len(findings) > 1 else ""

@@ -27,7 +27,9 @@ def issue(
     ca: pki.Pair, names: Iterable[str], *, life: timedelta = timedelta(days=90), bits: int = 2048
 ) -> dict[str, str]:
     """Return a Secret's values. Like cert-manager's defaults: an empty subject, and an RSA key in PKCS #1."""
-    key, now, pem = rsa.generate_private_key(65537, bits), datetime.now(UTC), serialization.Encoding.PEM
+    key = rsa.generate_private_key(65537, bits)
+    now = datetime.now(UTC)
+    pem = serialization.Encoding.PEM
     issuer = x509.load_pem_x509_certificate(ca.certificate.encode())
     certificate = (
         x509.CertificateBuilder(issuer.subject, x509.Name([]), key.public_key(), x509.random_serial_number())

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from tests.api_manifests import REPLICA, S3, Bad, cluster
 
-WRITERS, SHARDED = {"mode": "multi-primary"}, {"mode": "cluster"}
+WRITERS = {"mode": "multi-primary"}
+SHARDED = {"mode": "cluster"}
 PER_MEMBER = "it names instances, and every member has its own"
 
 

@@ -127,7 +127,8 @@ class Beside:
             self.stop.wait(1.0)
 
     def _one_backup(self, name: str, method: str) -> str:
-        kubectl, namespace = self.cluster.kubectl, self.cluster.namespace
+        kubectl = self.cluster.kubectl
+        namespace = self.cluster.namespace
         spec = {"cluster": self.cluster.name, "method": method}
         kubectl.apply(resource("Backup", name, spec), namespace=namespace)
         until = time.monotonic() + 900

@@ -163,7 +163,8 @@ def _freeze(victim: Victim) -> Blow:
 
 def _freeze_disk(victim: Victim) -> Blow:
     victim.local()
-    volume, frozen = locate(victim.cluster, victim.instance).volume, contextlib.ExitStack()
+    volume = locate(victim.cluster, victim.instance).volume
+    frozen = contextlib.ExitStack()
 
     def strike() -> None:
         frozen.callback(hang(volume, limit=LONGEST_FREEZE))
@@ -173,7 +174,8 @@ def _freeze_disk(victim: Victim) -> Blow:
 
 def _cut(direction: Direction) -> Callable[[Victim], Blow]:
     def prepare(victim: Victim) -> Blow:
-        nodes, node = victim.local(), victim.node
+        nodes = victim.local()
+        node = victim.node
         return Blow(lambda: nodes.cut(node, direction), lambda: nodes.heal(node))
 
     return prepare
@@ -197,7 +199,8 @@ def _cut_pooler(*, with_primary: bool) -> Callable[[Victim], Blow]:
     def prepare(victim: Victim) -> Blow:
         if victim.through is None:
             raise DevError("this fault needs clients that connect through a pooler")
-        cluster, nodes = victim.cluster, victim.local()
+        cluster = victim.cluster
+        nodes = victim.local()
         node = pooler_node(cluster, victim.through())
         candidates = (victim.node, *map(cluster.node_of, cluster.instances()))
         place_primary(cluster, node if with_primary else next(n for n in candidates if n != node))
@@ -207,7 +210,8 @@ def _cut_pooler(*, with_primary: bool) -> Callable[[Victim], Blow]:
 
 
 def _node_kill(victim: Victim) -> Blow:
-    nodes, node = victim.local(), victim.node
+    nodes = victim.local()
+    node = victim.node
     return Blow(lambda: nodes.kill_node(node), lambda: nodes.start_node(node))
 
 
@@ -217,7 +221,8 @@ def _api_down(victim: Victim) -> Blow:
 
 
 def _api_down_crash(victim: Victim) -> Blow:
-    nodes, crash = victim.local(), _postmaster(victim)
+    nodes = victim.local()
+    crash = _postmaster(victim)
 
     def strike() -> None:
         nodes.stop_api()

@@ -28,7 +28,8 @@ def fill(folder: int, name: str = BALLAST) -> int:
 
     Halves its step whenever there is not that much, down to one block.
     """
-    step, size = _STEP, 0
+    step = _STEP
+    size = 0
     file = os.open(name, os.O_CREAT | os.O_WRONLY, 0o600, dir_fd=folder)
     try:
         while step >= 4096:

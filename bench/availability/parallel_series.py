@@ -40,7 +40,8 @@ class Shared:
     """The machines as each of `count` clusters has them: what is asked of them is done once, when all have asked."""
 
     def __init__(self, nodes: Nodes, count: int, *, longest: float = LONGEST) -> None:
-        self._nodes, self._all = nodes, threading.Barrier(count, timeout=longest)
+        self._nodes = nodes
+        self._all = threading.Barrier(count, timeout=longest)
 
     def cut(self, node: str, direction: Direction = "both") -> None:
         self._strike(lambda: self._nodes.cut(node, direction))
@@ -119,7 +120,8 @@ def _in_turns(some: Sequence[Series], due: Mapping[str, Mapping[str, int]], over
         settings: iter([fault for fault in taking_turns(counts) if not FAULTS[fault].strikes_all])
         for settings, counts in due.items()
     }
-    turn, ended = threading.Lock(), threading.Event()
+    turn = threading.Lock()
+    ended = threading.Event()
 
     def work(series: Series) -> None:
         while True:

@@ -68,7 +68,8 @@ def _change(bed: Bed, rows: str) -> None:
 
 def _restores(bed: Bed, name: str) -> dict[str, Run]:
     """`present`: the directory as it is now, of a server that was lost."""
-    present, restored = bed.place / "present", bed.place / "restored"
+    present = bed.place / "present"
+    restored = bed.place / "restored"
     subprocess.run(["cp", "-a", str(bed.data), str(present)], check=True)
     (present / "postmaster.pid").unlink()
     common, _, environment = bed.pgbackrest_options("theirs")

@@ -94,7 +94,9 @@ def summarizer(server: Postgres) -> tuple[float, int, int]:
 
 class Ours:
     def __init__(self, store: s3.S3Server, server: Postgres, jobs: int, level: int = 1) -> None:
-        self._server, self._jobs, self._level = server, ["--jobs", str(jobs)], ["--level", str(level)]
+        self._server = server
+        self._jobs = ["--jobs", str(jobs)]
+        self._level = ["--level", str(level)]
         self._where = ["--store", "s3://ours/c", "--endpoint", store.endpoint]
         self._bucket = Path(store.folder) / "data" / "ours"
         store.make_bucket("ours")

@@ -68,7 +68,8 @@ def server(place: Path, size: int) -> Iterator[Path]:
             run(str(BIN / "psql"), "-h", str(place), "-q", "-v", "ON_ERROR_STOP=1", "-c", statement, DATABASE)
 
         sql(_ORDERS)
-        rows, missing = 0, size - files_in(data)
+        rows = 0
+        missing = size - files_in(data)
         while missing > 0 or not rows:  # what is there is counted: a page holds more rows than one would think
             more = max(1000, missing // _ROW)
             sql(_FILL.format(first=rows + 1, last=rows + more))

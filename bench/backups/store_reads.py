@@ -61,7 +61,8 @@ def emulated_stores(folder: Path) -> Iterator[dict[str, Store]]:
 @contextmanager
 def delayed(method: str, seconds: float) -> Iterator[list[None]]:
     """Delay a method of the connection class that all three libraries use. The list gets one item per call."""
-    original, calls = getattr(HTTPConnection, method), list[None]()
+    original = getattr(HTTPConnection, method)
+    calls = list[None]()
 
     def late(*args: Any, **kwargs: Any) -> Any:
         calls.append(None)
@@ -80,7 +81,9 @@ def encode(frames: int) -> bytes:
 
 
 def decode(pieces: Iterable[bytes]) -> None:
-    opener, stored, content = Opener(KEY), hashlib.sha256(), hashlib.sha256()
+    opener = Opener(KEY)
+    stored = hashlib.sha256()
+    content = hashlib.sha256()
     decompressor = zstandard.ZstdDecompressor().decompressobj(read_across_frames=True)
     for piece in pieces:
         stored.update(piece)
@@ -106,7 +109,8 @@ def segment(store: Store) -> None:
 def measure(read: Callable[[Store], None], store: Store, latency: float, objects: int) -> tuple[float, float, float]:
     """Return the seconds, the client's CPU seconds and the requests per object."""
     with delayed("connect", latency), delayed("putrequest", latency) as requests:
-        started, cpu = time.monotonic(), time.process_time()
+        started = time.monotonic()
+        cpu = time.process_time()
         for _ in range(objects):
             read(store)
         return (time.monotonic() - started) / objects, (time.process_time() - cpu) / objects, len(requests) / objects

@@ -98,13 +98,16 @@ def write_until(site: Site, stop: threading.Event) -> list[float]:
 
 def measure(site: Site, rows: int) -> None:
     site.backup()
-    expected, ((size,),) = site.sql(DIGEST), site.sql("SELECT pg_database_size('app')")
+    expected = site.sql(DIGEST)
+    ((size,),) = site.sql("SELECT pg_database_size('app')")
     with site.client() as execute:
         execute(f"BEGIN; {MISTAKE.format(rows=rows)}")
-        xid, lsn = execute("SELECT txid_current()"), execute("SELECT pg_current_wal_insert_lsn()::text")
+        xid = execute("SELECT txid_current()")
+        lsn = execute("SELECT pg_current_wal_insert_lsn()::text")
         execute("COMMIT")
     site.switch_wal()
-    stop, command = threading.Event(), [sys.executable, "-c", COMMAND, *site.arguments()]
+    stop = threading.Event()
+    command = [sys.executable, "-c", COMMAND, *site.arguments()]
     with ThreadPoolExecutor() as pool:
         writer = pool.submit(write_until, site, stop)
         try:
@@ -123,7 +126,8 @@ def measure(site: Site, rows: int) -> None:
 
 def measure_span(site: Site, rows: int, commits: int) -> None:
     """Undo the deletion of all orders: one commit by its ID, one as a span, and many as a span."""
-    expected, seconds = site.sql(DIGEST), []
+    expected = site.sql(DIGEST)
+    seconds = []
     for count, is_span in ((1, False), (1, True), (commits, True)):
         site.sql("VACUUM FULL orders")
         site.backup()

@@ -56,7 +56,8 @@ def memory(cluster: Cluster) -> dict[str, float]:
 
 def archive_a_write(cluster: Cluster) -> float:
     """Commit, and return the seconds until that commit is in the store."""
-    database, started = cluster.database(), time.monotonic()
+    database = cluster.database()
+    started = time.monotonic()
     segment = database.value("SELECT pg_walfile_name(pg_logical_emit_message(true, 'write', ''))")
     query = "SELECT last_archived_wal >= $1 FROM pg_stat_archiver"
     wait("the write in the archive", lambda: database.value(query, segment) or None, timeout=180, poll=1)
@@ -65,13 +66,15 @@ def archive_a_write(cluster: Cluster) -> float:
 
 def measure(cluster: Cluster, minutes: int, results: dict[str, Any]) -> None:
     """Add each figure to `results` as soon as it is measured."""
-    database, count = cluster.database(), "SELECT archived_count FROM pg_stat_archiver"
+    database = cluster.database()
+    count = "SELECT archived_count FROM pg_stat_archiver"
     database.value(BURST)
     archive_a_write(cluster)
     time.sleep(5)
     results["pss_mib_after_burst"] = memory(cluster)
     say(f"after the burst: {results['pss_mib_after_burst']}; idle for {minutes} minutes")
-    before, samples = database.value(count), []
+    before = database.value(count)
+    samples = []
     for _ in range(60 * minutes // SAMPLE_INTERVAL):
         scrape(addresses(cluster)[cluster.primary])
         time.sleep(SAMPLE_INTERVAL)

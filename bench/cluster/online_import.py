@@ -110,7 +110,8 @@ def main() -> int:
     args = parser.parse_args()
     results: dict[str, Any] = {"machine": machine(), "revision": revision()}
     with Ended("online_import") as ended, tempfile.TemporaryDirectory() as folder:
-        ground, log = kubernetes(args.name), Path(folder) / "load.log"
+        ground = kubernetes(args.name)
+        log = Path(folder) / "load.log"
         install.Helm(ground.kubeconfig).install(install.values(ground.load_images()))
         kubectl = Kubectl(ground.kubeconfig)
         own_namespace(kubectl, NAMESPACE, empty=True)

@@ -192,7 +192,8 @@ async def write(
     timeout: float = STATEMENT_TIMEOUT,
 ) -> None:
     """Runs all writers until SIGTERM, SIGINT or `seconds`."""
-    stop, busy = asyncio.Event(), asyncio.Event()
+    stop = asyncio.Event()
+    busy = asyncio.Event()
     busy.set()
 
     def end() -> None:

@@ -47,7 +47,8 @@ class Ended:
     def __init__(self, name: str, *, failed: int = 1) -> None:
         self.code = 0
         self.why: dict[str, str] = {}
-        self._name, self._failed = name, failed
+        self._name = name
+        self._failed = failed
         self._killed = 0
 
     def __enter__(self) -> Ended:
@@ -61,11 +62,13 @@ class Ended:
     def __exit__(self, kind: type[BaseException] | None, error: BaseException | None, at: TracebackType | None) -> bool:
         if error is None:
             return False
-        self.code, text = self._failed, str(error)
+        self.code = self._failed
+        text = str(error)
         if self._killed:
             self.code, text = 128 + self._killed, f"ended by {signal.Signals(self._killed).name}"
         elif isinstance(error, KeyboardInterrupt):
-            self.code, text = 128 + signal.SIGINT, "ended by SIGINT"
+            self.code = 128 + signal.SIGINT
+            text = "ended by SIGINT"
         elif not isinstance(error, (DevError, SystemExit, subprocess.CalledProcessError)):
             traceback.print_exception(error)  # nobody expected it: the place matters
             text = f"{type(error).__name__}: {error}"

@@ -26,7 +26,8 @@ if TYPE_CHECKING:
     from bench.patroni.manifests import Settings
     from dev.cluster import Ground, Nodes
 
-DEMO, OWN = "demo", "failover"
+DEMO = "demo"
+OWN = "failover"
 VOLUME = "4Gi"
 """Each promotion leaves a segment of WAL until the log has gone on by as much as is kept, and a series is many."""
 _MAKING = threading.Semaphore(4)

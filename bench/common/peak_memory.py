@@ -16,7 +16,8 @@ SAMPLE_SECONDS = 0.1
 
 def measure(name: str, command: Sequence[object], env: Mapping[str, str] | None = None) -> Run:
     """Run a command. Its peak is the sampled sum over its processes, and at least the exact peak of the largest one."""
-    peak, done = 0, threading.Event()
+    peak = 0
+    done = threading.Event()
 
     def sample() -> None:
         nonlocal peak

@@ -69,7 +69,8 @@ class Archive:
         written = str(database.value("SELECT pg_current_wal_insert_lsn()::text"))
         # Another segment's worth, so that the one with the last write is full and goes at once.
         database.execute(f"SELECT pg_logical_emit_message(false, 'fill', repeat('x', {SEGMENT}))")
-        until, why = time.monotonic() + PATIENCE, "nobody looked"
+        until = time.monotonic() + PATIENCE
+        why = "nobody looked"
         while time.monotonic() < until:
             why = _lacks(self._reaches(), self.base["status"]["id"], written)
             if not why:
@@ -78,7 +79,8 @@ class Archive:
         return why
 
     def _reaches(self) -> list[Object]:
-        server, status = self.nodes.s3(), self.base["status"]
+        server = self.nodes.s3()
+        status = self.base["status"]
         key = self.cluster.kubectl.secret(status["keySecret"]["name"], self.cluster.namespace)["key"]
         environment = {
             **os.environ,

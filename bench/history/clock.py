@@ -16,7 +16,9 @@ from bench.common.processes import Process
 from dev.host import DevError, run
 
 SOURCE = Path(__file__).with_name("clock.c")
-LIBRARY, AHEAD, PRELOAD = "etc/fault-clock.so", "etc/fault-clock", "etc/ld.so.preload"
+LIBRARY = "etc/fault-clock.so"
+AHEAD = "etc/fault-clock"
+PRELOAD = "etc/ld.so.preload"
 
 
 def root(state: Path, processes: Sequence[Process]) -> Path:

@@ -213,7 +213,8 @@ def _load_clock(scene: Scene, place: Place) -> bool:
 
 
 def _step_clock(scene: Scene, place: Place, rng: random.Random) -> Undo:
-    found, seconds = place.processes(), rng.choice(JUMPS)
+    found = place.processes()
+    seconds = rng.choice(JUMPS)
     if not clock.loaded(_with_clock(place)):
         raise DevError(f"{place.instance} was started anew, with the machine's clock")
     there = clock.root(scene.nodes.cluster.run, SUPERVISOR(found))
@@ -266,7 +267,8 @@ def _delete_lease(scene: Scene, place: Place, rng: random.Random) -> None:
 
 
 SUPERVISOR, AGENT, HEARTBEAT = (on.titled(f"matriarch.agent.{name}") for name in ("supervisor", "main", "heartbeat"))
-PRIMARY, REPLICA = ("primary",), ("replica",)
+PRIMARY = ("primary",)
+REPLICA = ("replica",)
 CUT = (2.0, 20.0)
 SLOW = (5.0, 20.0)
 NOT_RESTORED = ("etcd-restore", "etcd-restore-older", "volume-delete")

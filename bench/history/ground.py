@@ -113,7 +113,8 @@ class Ground:
         original = self.spec, self.image
         # A wrongly elected primary must keep the WAL since the fork, or its replicas cannot follow it.
         parameters = {"wal_keep_size": "256MB"}
-        self.spec, self.image = {**self.spec, "image": image.name, "parameters": parameters}, image.name
+        self.spec = {**self.spec, "image": image.name, "parameters": parameters}
+        self.image = image.name
         try:
             yield
         finally:

@@ -120,7 +120,8 @@ class Piece:
                         self._round(plan, load)
                 ops = load.stop()
             ended = boottime()
-            verdict, law = self._verdict(ops), logs.replayed()
+            verdict = self._verdict(ops)
+            law = logs.replayed()
             found = [f"{v.workload}/{v.rule}: {v.text} {list(v.ops)}" for v in verdict.violations]
             if not self.stuck and (hole := self._hole()):
                 found.append(f"archive: {hole}")
@@ -147,7 +148,8 @@ class Piece:
         try:
             self._prepare(plan, load)
             span.began = boottime()
-            scene, epoch = Scene.look(self.cluster, self.nodes), self._epoch()
+            scene = Scene.look(self.cluster, self.nodes)
+            epoch = self._epoch()
             self._strike(scene, span)
             span.undone = boottime()
             time.sleep(CALM)

@@ -53,7 +53,8 @@ def summary(results: Sequence[Mapping[str, Any]]) -> str:
     """The last lines of a run: how much was tried, and everything that was wrong."""
     wrong = [r for r in results if r["lost"] or r["violations"] or r["stuck"]]
     hours = sum(r["seconds"] for r in results) / 3600
-    lost, stuck = sum(r["lost"] for r in results), sum(bool(r["stuck"]) for r in results)
+    lost = sum(r["lost"] for r in results)
+    stuck = sum(bool(r["stuck"]) for r in results)
     all_in_all = f"{len(results)} pieces in {hours:.2f} h, {len(wrong)} of them wrong"
     lines = [f"{all_in_all}; {lost} acknowledged operations lost, {stuck} times stuck"]
     for r in wrong:

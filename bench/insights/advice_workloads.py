@@ -46,7 +46,8 @@ class Tpch:
     """The 22 queries with their validation parameters, on tables that have only primary keys."""
 
     def __init__(self, server: Postgres, folder: Path) -> None:
-        self._server, self._folder = server, folder
+        self._server = server
+        self._folder = folder
         self._programs = cached_environment("tpch", PROJECT / "requirements" / "tpch.txt")
         self._tables, self._queries = json.loads(run(self._programs / "python", "-c", _TPCH_TEXTS))
 
@@ -68,7 +69,8 @@ class WagtailSite:
     """Visitors, an editor and periodic jobs on a site with 5,000 articles."""
 
     def __init__(self, server: Postgres, folder: Path) -> None:
-        self._server, self._media = server, folder
+        self._server = server
+        self._media = folder
 
     async def fill(self, database: str) -> None:
         Wagtail(url(self._server, database), self._media).create().manage("grow", "100")

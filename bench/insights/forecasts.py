@@ -100,7 +100,8 @@ class Score:
 
 
 def score(name: str, seeds: Iterable[int], history_days: int) -> Score:
-    errors, covered = [], []
+    errors = []
+    covered = []
     for seed in seeds:
         series = SERIES[name](np.random.default_rng(seed))
         past, future = np.split(series[: history_days * DAY + WEEK], [history_days * DAY])

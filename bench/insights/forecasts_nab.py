@@ -68,7 +68,8 @@ def _seconds(texts: object) -> Values:
 
 def score_forecasts(recording: Recording, resource: Resource) -> ForecastScore:
     """For a disk, "same as yesterday" repeats yesterday's growth."""
-    is_disk, score = resource == "disk", ForecastScore()
+    is_disk = resource == "disk"
+    score = ForecastScore()
     values = 1000 * (recording.values.cumsum() if is_disk else recording.values)  # Predictions are rounded.
     steps = (recording.times // STEP_SECONDS - recording.times[0] // STEP_SECONDS).astype(int)
     peaks = np.full(steps[-1] + 1, np.nan)
@@ -87,10 +88,12 @@ def score_forecasts(recording: Recording, resource: Resource) -> ForecastScore:
         forecast = project(series, end * STEP_SECONDS - 1, current_growth(samples, limit) if is_disk else None)
         if forecast is None:
             continue
-        actual, yesterday = peaks[end : end + STEPS_PER_DAY], peaks[end - STEPS_PER_DAY : end]
+        actual = peaks[end : end + STEPS_PER_DAY]
+        yesterday = peaks[end - STEPS_PER_DAY : end]
         if is_disk:
             yesterday = yesterday + peaks[end - 1] - peaks[end - 1 - STEPS_PER_DAY]
-        known, curve = np.isfinite(actual + yesterday), forecast.curve
+        known = np.isfinite(actual + yesterday)
+        curve = forecast.curve
         predicted, lower, upper = np.array([curve.predicted, curve.lower, curve.upper])[:, :STEPS_PER_DAY]
         score.error += np.abs(predicted - actual)[known].sum()
         score.yesterday_error += np.abs(yesterday - actual)[known].sum()
@@ -107,7 +110,8 @@ def score_anomalies(recording: Recording) -> tuple[int, int, int]:
     A sample holds until the next one, for at most an hour. Alarms up to an hour apart are one episode. Windows that end
     in the first four days do not count.
     """
-    times, seconds = recording.times, anomalies.STEP_SECONDS
+    times = recording.times
+    seconds = anomalies.STEP_SECONDS
     minutes = np.arange(times[0] // seconds + 1, times[-1] // seconds)[:, None] * seconds + np.arange(0, seconds, 60)
     latest = np.searchsorted(times, minutes, side="right") - 1
     values = np.ma.masked_where(minutes - times[latest] >= HOUR, recording.values[latest])
@@ -120,7 +124,8 @@ def score_anomalies(recording: Recording) -> tuple[int, int, int]:
         if bounds := anomalies.usual_and_threshold(week, steps[index][0], anomalies.MIN_LATENCY_INCREASE):
             checks = range(index * seconds // 60, (index + 1) * seconds // 60, 5)
             alarms += [minutes.flat[minute] for minute in checks if medians[minute - length] > bounds[1]]
-    windows, at = recording.windows[recording.windows[:, 1] > times[0] + MIN_HISTORY_SECONDS], np.array(alarms)
+    windows = recording.windows[recording.windows[:, 1] > times[0] + MIN_HISTORY_SECONDS]
+    at = np.array(alarms)
     inside = (windows[:, 0] <= at[:, None]) & (at[:, None] <= windows[:, 1])
     episodes = np.diff(at[~inside.any(axis=1)], prepend=-np.inf) > HOUR
     return int(inside.any(axis=0).sum()), len(windows), int(episodes.sum())

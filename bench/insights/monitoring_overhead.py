@@ -75,7 +75,8 @@ def set_monitoring(cluster: Cluster, *, enabled: bool) -> None:
 
 @contextlib.contextmanager
 def scraping(cluster: Cluster) -> Iterator[None]:
-    stop, every = threading.Event(), addresses(cluster).values()
+    stop = threading.Event()
+    every = addresses(cluster).values()
 
     def loop() -> None:
         while not stop.wait(SCRAPE_INTERVAL):
@@ -125,7 +126,8 @@ def slowest_scrape_with_many_tables(cluster: Cluster) -> float:
     for first in range(0, TABLES, 500):
         statements = (f"CREATE TABLE t{n} (id int PRIMARY KEY);" for n in range(first, first + 500))
         cluster.database().execute("".join(statements), timeout=120)
-    address, durations = addresses(cluster)[cluster.primary], []
+    address = addresses(cluster)[cluster.primary]
+    durations = []
     for _ in range(14):
         durations.append(scrape(address)[0])
         time.sleep(SCRAPE_INTERVAL)
@@ -158,7 +160,8 @@ async def failover_delays(cluster: Cluster, runs: int) -> list[float]:
 def run(args: argparse.Namespace, results: dict[str, Any]) -> None:
     """Add each figure to `results` as soon as it is measured."""
     product = Matriarch(kubernetes(args.name), "bench-monitoring", "orders")
-    cluster, kubectl = product.cluster, product.kubectl
+    cluster = product.cluster
+    kubectl = product.kubectl
     if cluster.get() is not None:
         raise DevError(f"the namespace {cluster.namespace} is left from an earlier run; delete it first")
     try:

@@ -64,7 +64,9 @@ TOTALS = (
 )
 """Queries that return the same numbers on both engines for a complete copy. Each begins with the row count."""
 
-_PROJECTS_PER_USER, _FILES_PER_PROJECT, _EVENTS_PER_USER = 4, 20, 80
+_PROJECTS_PER_USER = 4
+_FILES_PER_PROJECT = 20
+_EVENTS_PER_USER = 80
 _USERS_PER_TRANSACTION = 100
 _GENERATED_BYTES = 50_000_000  # at most; SQLite copies these rows to fill a larger file
 _COPIES = {
@@ -110,7 +112,8 @@ class _Rows:
         self._text = " ".join(rng.choices(words, cum_weights=zipf, k=4_000_000))  # larger than a compressor's window
 
     def of_next_user(self) -> Iterator[tuple[str, tuple[apsw.SQLiteValue, ...]]]:
-        rng, user = self._rng, self._id()
+        rng = self._rng
+        user = self._id()
         settings = json.dumps({"theme": rng.choice(["dark", "light"]), "tabSize": rng.choice([2, 4])})
         name = self._words(12) if rng.random() < 0.8 else None
         yield "User", (user, f"{user}@example.org", name, int(rng.random() < 0.1), settings, self._time())

@@ -45,7 +45,8 @@ QUICK_WAL: Object = {  # as ours has them; PostgreSQL's defaults are 5 s, 10 s, 
 }
 
 NAME = "patroni"
-USER, DATABASE = "app", "app"
+USER = "app"
+DATABASE = "app"
 VOLUME = "/var/lib/postgresql"
 LABELS = {"application": "patroni", "cluster-name": NAME}
 REST_PORT = 8008

@@ -38,7 +38,8 @@ async def read_namespace(kube: Kube, namespace: str) -> list[Object]:
 
 def copy_objects(objects: list[Object], namespace: str, addresses: Iterator[str]) -> list[Object]:
     """Return the objects for another namespace, with their own UIDs, certificates, Pod addresses and Pod hashes."""
-    source, text = objects[0]["metadata"]["namespace"], json.dumps(objects)
+    source = objects[0]["metadata"]["namespace"]
+    text = json.dumps(objects)
     for obj in objects:
         if obj["kind"] in _REFERRED_TO:
             text = text.replace(obj["metadata"]["uid"], str(uuid.uuid4()))

@@ -66,8 +66,10 @@ class SimulatedCluster:
     def status(self, member: Member) -> Object:
         """Return the agent's response to `GET /v1/status`, with the fields of `agent/status.py`."""
         primary, *replicas = self.members
-        leads, position = member == primary, int(time.monotonic() * WAL_RATE)
-        lsn, lag = format_lsn(position), 0 if leads else random.randrange(8192)
+        leads = member == primary
+        position = int(time.monotonic() * WAL_RATE)
+        lsn = format_lsn(position)
+        lag = 0 if leads else random.randrange(8192)
         if leads:
             self.polls.append(time.monotonic())
         streams = [
@@ -128,7 +130,10 @@ class _Agent(asyncio.Protocol):
     """One connection to an agent. A full HTTP server would take too much of the CPU that the controller needs."""
 
     def __init__(self, cluster: SimulatedCluster, member: Member, connections: set[asyncio.Transport]) -> None:
-        self._cluster, self._member, self._connections, self._received = cluster, member, connections, b""
+        self._cluster = cluster
+        self._member = member
+        self._connections = connections
+        self._received = b""
 
     def connection_made(self, transport: Any) -> None:
         self._transport = transport
@@ -141,7 +146,8 @@ class _Agent(asyncio.Protocol):
         self._received += data
         if b"\r\n\r\n" not in self._received:
             return
-        request, self._received = self._received, b""
+        request = self._received
+        self._received = b""
         is_status = request.startswith(b"GET /v1/status ")
         body = json.dumps(self._cluster.status(self._member) if is_status else {}).encode()
         head = f"HTTP/1.1 200 OK\r\nContent-Type: application/json\r\nContent-Length: {len(body)}\r\n\r\n"
@@ -198,7 +204,8 @@ class Fleet:
             generation = generation_of(by_name["ConfigMap", names.config(name)])
             cluster = self.clusters[namespace, name] = SimulatedCluster(namespace, name, generation)
             for member in cluster.members:
-                secret, pod = by_name["Secret", names.instance_tls(member.instance)], by_name["Pod", member.instance]
+                secret = by_name["Secret", names.instance_tls(member.instance)]
+                pod = by_name["Pod", member.instance]
                 await self._listen(cluster, member, secret, pod["status"]["podIP"])
             self._tasks.append(asyncio.create_task(self._renew(cluster)))
 
@@ -210,7 +217,8 @@ class Fleet:
 
     async def _listen(self, cluster: SimulatedCluster, member: Member, secret: Object, address: str) -> None:
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-        context.minimum_version, context.verify_mode = ssl.TLSVersion.TLSv1_3, ssl.CERT_REQUIRED
+        context.minimum_version = ssl.TLSVersion.TLSv1_3
+        context.verify_mode = ssl.CERT_REQUIRED
         context.load_verify_locations(cadata=pki.text(secret, "ca.crt"))
         load_pair(context, pki.Pair(pki.text(secret, "tls.crt"), pki.text(secret, "tls.key")))
         self._servers.append(
@@ -245,7 +253,8 @@ class Fleet:
                 continue
             cluster.record_positions()
             with suppress(ApiError, Unavailable):  # the result shows the rate that was reached
-                known, lease = lease or await self._wait_for("Lease", cluster.namespace, cluster.name), None
+                known = lease or await self._wait_for("Lease", cluster.namespace, cluster.name)
+                lease = None
                 known["metadata"].pop("managedFields", None)
                 known["metadata"]["annotations"][ANNOTATION] = cluster.lease
                 known["spec"]["renewTime"] = f"{datetime.now(UTC):%Y-%m-%dT%H:%M:%S.%fZ}"

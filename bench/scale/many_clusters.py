@@ -82,7 +82,8 @@ async def _bench(args: argparse.Namespace) -> AsyncIterator[Bench]:
         kubectl = Kubectl(server.kubeconfig)
         kubectl.run("apply", "--server-side", "--force-conflicts", "-f", PROJECT / "crds")
         kubectl.run("wait", "--for=condition=Established", "crd", "--all")
-        kube, log = Kube(connection(server.kubeconfig), timeout=60), Path(name) / "controller.log"
+        kube = Kube(connection(server.kubeconfig), timeout=60)
+        log = Path(name) / "controller.log"
         try:
             async with Fleet(kube) as fleet:
                 controller = partial(running_controller, args.operator, server.kubeconfig, log)
@@ -99,7 +100,8 @@ def _places(prefix: str, count: int) -> list[Place]:
 
 async def _grow(bench: Bench, prefix: str, count: int) -> None:
     """Add namespaces until there are `count` clusters with this prefix. Only those of `HEALTHY` get running Pods."""
-    fleet, places = bench.fleet, _places(prefix, count)
+    fleet = bench.fleet
+    places = _places(prefix, count)
     if prefix not in bench.templates:
         say(f"creating the first {prefix} clusters")
         first = places[:PER_NAMESPACE]
@@ -147,7 +149,8 @@ async def _until_ready(fleet: Fleet) -> None:
 
 async def _until_started(bench: Bench, controller: Controller) -> float:
     """Return the seconds until a new controller has polled every cluster. Wait longer if it still has a backlog."""
-    began, clusters = time.monotonic(), bench.fleet.clusters.values()
+    began = time.monotonic()
+    clusters = bench.fleet.clusters.values()
     rounds = itertools.count(1)
     while waiting := sum(not c.polls or c.polls[-1] < began for c in clusters):
         if time.monotonic() - began > TIMEOUT:
@@ -167,14 +170,18 @@ async def _until_started(bench: Bench, controller: Controller) -> float:
 
 async def _steady_state(bench: Bench, controller: Controller) -> Figures:
     say(f"measuring the steady state for {bench.seconds} s")
-    fleet, before = bench.fleet, await controller.metrics()
+    fleet = bench.fleet
+    before = await controller.metrics()
     pids = {"controller": controller.pid, **bench.harness}
-    began, renewals = time.monotonic(), fleet.renewals
+    began = time.monotonic()
+    renewals = fleet.renewals
     used = {name: cpu_seconds(pid) for name, pid in pids.items()}
     await asyncio.sleep(bench.seconds)
-    ended, renewals = time.monotonic(), fleet.renewals - renewals
+    ended = time.monotonic()
+    renewals = fleet.renewals - renewals
     cores = {name: round((cpu_seconds(pid) - used[name]) / (ended - began), 3) for name, pid in pids.items()}
-    seconds, after = ended - began, await controller.metrics()
+    seconds = ended - began
+    after = await controller.metrics()
     if before.get(_ACTIVE_SINCE) != after.get(_ACTIVE_SINCE):
         raise DevError("The controller lost its Lease and restarted. Repeat the run on a machine with less load.")
     # The end of the measurement closes the last gap, so that a cluster that is never polled counts too.
@@ -239,7 +246,9 @@ async def measure_healthy(bench: Bench, count: int) -> Figures:
 
 async def measure_stuck(bench: Bench, count: int) -> Figures:
     """Measure ten healthy clusters beside `count` new ones whose Pods never start."""
-    fleet, stuck, samples = bench.fleet, _places("stuck", count), max(1, bench.changes // 10)
+    fleet = bench.fleet
+    stuck = _places("stuck", count)
+    samples = max(1, bench.changes // 10)
 
     await _grow(bench, HEALTHY, min(PER_NAMESPACE, count))
     await _grow(bench, "stuck", count)

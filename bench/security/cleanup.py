@@ -116,7 +116,9 @@ def measure(rows: int = 1_000_000, seconds: int = 20) -> dict[str, Any]:
             warm = time.time() + 3
             time.sleep(3 + seconds)
             say("cleaning up")
-            start, deleted, end = time.time(), _clean_up(server), time.time()
+            start = time.time()
+            deleted = _clean_up(server)
+            end = time.time()
             time.sleep(seconds)
         latencies = [each for each in _latencies(server) if each[0] > warm]
     during = statistics.quantiles([ms for at, ms in latencies if start <= at <= end], n=100)[-1]

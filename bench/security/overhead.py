@@ -45,7 +45,9 @@ CATALOG_VERSIONS = "SELECT ARRAY({})".format(
 
 def measure_roles(cluster: Cluster, count: int) -> dict[str, Any]:
     """Create `count` roles with privileges on `TABLES` tables, and then watch two idle passes for writes."""
-    kubectl, namespace, database = cluster.kubectl, cluster.namespace, cluster.database()
+    kubectl = cluster.kubectl
+    namespace = cluster.namespace
+    database = cluster.database()
     database.execute("".join(f"CREATE TABLE t{n} (id serial PRIMARY KEY);" for n in range(TABLES)))
     presets = ("read-only", "read-write")
     manifests = [
@@ -72,7 +74,8 @@ def measure_roles(cluster: Cluster, count: int) -> dict[str, Any]:
     wait("all roles", are_ready, timeout=180, poll=1)
     seconds = round(time.monotonic() - started, 1)
     say(f"the roles were ready after {seconds} s; watching for writes")
-    objects, rows = object_versions(), catalog_versions()
+    objects = object_versions()
+    rows = catalog_versions()
     time.sleep(2 * IDLE_POLL + 5)
     return {
         "count": count,

@@ -40,7 +40,8 @@ class Recorder:
     """Keep the samples and the failed steps, and append them to a file."""
 
     def __init__(self, file: Path) -> None:
-        self.file, self.started = file, time.monotonic()
+        self.file = file
+        self.started = time.monotonic()
         self.samples: list[Sample] = []
         self.failed_steps: list[dict[str, Any]] = []
 
@@ -67,7 +68,9 @@ class Recorder:
         say(json.dumps(record))
 
     def sample(self, probes: Sequence[Callable[[], Values]]) -> None:
-        minute, values, errors = self.minute, {}, {}
+        minute = self.minute
+        values = {}
+        errors = {}
         for probe in probes:
             try:
                 values.update({name: round(value, 1) for name, value in probe().items()})
@@ -84,7 +87,8 @@ def repeating(action: Callable[[], None], seconds: float) -> Iterator[None]:
         while not stop.wait(seconds - time.monotonic() % seconds):
             action()
 
-    stop, thread = threading.Event(), threading.Thread(target=repeat, daemon=True)
+    stop = threading.Event()
+    thread = threading.Thread(target=repeat, daemon=True)
     thread.start()
     try:
         yield

@@ -31,8 +31,10 @@ STORE_FOLDERS = ("wal", "physical", "manifests", "tombstones")
 
 class Probes:
     def __init__(self, workload: Workload, nodes: Nodes) -> None:
-        self._workload, self._kubectl = workload, workload.cluster.kubectl
-        self._nodes, self._s3 = nodes.cluster.nodes, nodes.s3().client()
+        self._workload = workload
+        self._kubectl = workload.cluster.kubectl
+        self._nodes = nodes.cluster.nodes
+        self._s3 = nodes.s3().client()
         self._log_sizes: dict[Path, int] = {}
         self._logged: Values = defaultdict(float)
         self.peaks = PodPeaks(nodes.cluster.cgroup)
@@ -99,7 +101,8 @@ class Probes:
             for node in self._nodes:
                 with contextlib.suppress(FileNotFoundError):  # a Pod was deleted; the next sample catches up
                     for file in node.folder.glob(f"podlogs/{namespace}_*/*/*.log"):
-                        before, size = self._log_sizes.get(file, 0), file.stat().st_size
+                        before = self._log_sizes.get(file, 0)
+                        size = file.stat().st_size
                         self._logged[f"log_bytes/{namespace}"] += size - before if size >= before else size  # rotated
                         self._log_sizes[file] = size
         return dict(self._logged)

@@ -114,7 +114,8 @@ def check_growth(samples: Sequence[Sample], bounds: Mapping[str, Bound] = BOUNDS
     for name in sorted({name for sample in samples if sample.minute > third for name in sample.values}):
         if pattern := next((pattern for pattern in bounds if fnmatchcase(name, pattern)), None):
             points = [(sample.minute, sample.values[name]) for sample in samples if name in sample.values]
-            middle, last = [p for p in points if third < p[0] <= 2 * third], [p for p in points if p[0] > 2 * third]
+            middle = [p for p in points if third < p[0] <= 2 * third]
+            last = [p for p in points if p[0] > 2 * third]
             checks.pop(pattern, None)
             checks[name] = bounds[pattern].check(middle, last) if min(len(middle), len(last)) > 1 else None
     return checks

@@ -93,7 +93,8 @@ def manifests(endpoint: str, bucket: str) -> list[Object]:
 
 def deploy(ground: Ground) -> Workload:
     """Install the operator and the sample, and wait for the first backup."""
-    kubectl, s3 = Kubectl(ground.kubeconfig), ground.s3()
+    kubectl = Kubectl(ground.kubeconfig)
+    s3 = ground.s3()
     install.Helm(ground.kubeconfig).install(install.values(ground.load_images()))
     own_namespace(kubectl, NAMESPACE, empty=True)
     cluster = Cluster(kubectl, NAMESPACE, "orders")

@@ -59,7 +59,8 @@ def _parser() -> argparse.ArgumentParser:
 
 
 def _run(case: Case, product: Matriarch | Peer, nodes: Nodes, args: argparse.Namespace) -> Result:
-    started, seconds = time.strftime("%Y%m%dT%H%M%S"), min(case.seconds, args.seconds or case.seconds)
+    started = time.strftime("%Y%m%dT%H%M%S")
+    seconds = min(case.seconds, args.seconds or case.seconds)
     folder: Path = args.output / f"{started}-{case.name}"
     with PodLogs(nodes.cluster.folder, product.namespace, folder / "podlogs"):
         result = run_trial(case, product.cluster, nodes, folder, seconds)

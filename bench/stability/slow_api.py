@@ -25,7 +25,9 @@ def _leadership(kubectl: Kubectl) -> list[object]:
 
 
 def slow_api(trial: Trial) -> None:
-    cluster, kubectl, result = trial.cluster, trial.cluster.kubectl, trial.result
+    cluster = trial.cluster
+    kubectl = trial.cluster.kubectl
+    result = trial.result
     assert isinstance(cluster, Cluster)
     operator = wait("an active operator", lambda: active_operator(kubectl), timeout=120)
     pods = [kubectl.need("pod", operator, NAMESPACE), *map(cluster.pod, cluster.instances())]

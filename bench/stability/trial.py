@@ -49,7 +49,8 @@ class Case:
 def run_trial(case: Case, cluster: Contender, nodes: Nodes, folder: Path, seconds: int | None = None) -> Result:
     """Run a case on a ready cluster, and wait until the cluster is ready again."""
     result = Result(case.name, case.allowed_epochs)
-    database, epoch = cluster.database(), cluster.epoch()
+    database = cluster.database()
+    epoch = cluster.epoch()
     places = {name: locate(cluster, name) for name in cluster.instances()}
     primary = places.pop(cluster.primary)
     try:
@@ -80,5 +81,6 @@ def _count_writes(writers: Load, started: int, result: Result) -> None:
     result.workload_sessions_lost += sum(write.outcome != "ok" for write in writes)
     result.longest_commit = max(write.ended - write.started for write in writes if write.outcome == "ok") / 1e9
     figures = writers.figures(started)
-    result.acknowledged_writes, result.lost_writes = figures.acknowledged, len(figures.lost)
+    result.acknowledged_writes = figures.acknowledged
+    result.lost_writes = len(figures.lost)
     result.longest_write_gap = figures.gap.seconds

@@ -70,7 +70,8 @@ async def set_up_by_hand(servers: Servers, schema: str) -> None:
     for table, (key, columns, constraint) in _TABLES.items():
         coordinator.append(f"CREATE TABLE {table} ({columns}) PARTITION BY HASH ({key})")
         for bucket in range(BUCKETS):
-            shard, part = f"s{bucket % 2 + 1}", f"{table}_{bucket}"
+            shard = f"s{bucket % 2 + 1}"
+            part = f"{table}_{bucket}"
             scripts[shard].append(f"CREATE TABLE {part} ({columns}, {constraint.format(bucket)})")
             coordinator.append(
                 f"CREATE FOREIGN TABLE {part} PARTITION OF {table} "
@@ -97,7 +98,8 @@ async def throughput(servers: Servers, schema: str, seconds: float) -> float:
     async def work(client: int) -> float:
         session = await servers.client("co")
         await session.execute(f"SET search_path = {schema}")
-        count, started = 0, time.monotonic()
+        count = 0
+        started = time.monotonic()
         while time.monotonic() - started < seconds:
             account = random.randrange(client, ACCOUNTS, CLIENTS)
             with contextlib.suppress(asyncpg.SerializationError):

@@ -56,7 +56,8 @@ async def write(servers: Servers, schema: str, seconds: float, *, interval: floa
     async def work(number: int, name: str) -> int:
         session = await servers.client(name)
         await session.execute(f"SET search_path = {schema}")
-        count, started = 0, time.monotonic()
+        count = 0
+        started = time.monotonic()
         while time.monotonic() - started < seconds:
             account = random.randrange(number, ACCOUNTS, len(clients))
             async with session.transaction():

@@ -23,7 +23,9 @@ class Load:
     """Four clients that write to a cluster between `start` and `stop`."""
 
     def __init__(self, cluster: Cluster) -> None:
-        self._cluster, self._kubectl, self._namespace = cluster, cluster.kubectl, cluster.namespace
+        self._cluster = cluster
+        self._kubectl = cluster.kubectl
+        self._namespace = cluster.namespace
         self._run = client.Run.now()
         self._attempts: list[Attempt] = []
 

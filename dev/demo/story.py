@@ -153,7 +153,8 @@ class Demo:
         if not holds(found, "Ready"):
             raise DevError(f"Migration {MIGRATION} failed: {condition(found, 'Ready').get('message')}")
         status = found["status"]
-        (rehearsed,), (deployed,) = status["rehearsal"], status["deployed"]
+        (rehearsed,) = status["rehearsal"]
+        (deployed,) = status["deployed"]
         step.result = (
             f"{deployed['name']} deployed in {deployed['milliseconds']} ms\n"
             f"on the restored backup: {rehearsed['milliseconds']} ms, {rehearsed['lock']},"

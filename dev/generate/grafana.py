@@ -212,11 +212,15 @@ def _lay_out(rows: Mapping[str, Sequence[Panel]], label_filter: str) -> Iterator
     bottom = 0
     for title, panels in rows.items():
         yield {"type": "row", "title": title, "gridPos": {"x": 0, "y": bottom, "w": _GRID_WIDTH, "h": 1}}
-        x, y, bottom = _GRID_WIDTH, bottom, bottom + 1
+        x = _GRID_WIDTH
+        y = bottom
+        bottom = bottom + 1
         for panel in panels:
             width, height = _SIZES[panel.kind]
             if x + width > _GRID_WIDTH:
-                x, y, bottom = 0, bottom, bottom + height
+                x = 0
+                y = bottom
+                bottom = bottom + height
             yield _panel(panel, label_filter) | {"gridPos": {"x": x, "y": y, "w": width, "h": height}}
             x += width
 

@@ -46,7 +46,8 @@ _PREFER = Field(
 
 def schema_of(kind: Any) -> Schema:
     """Return the JSON schema of a type. Nested models are inlined, and all their fields are required."""
-    origin, arguments = typing.get_origin(kind), typing.get_args(kind)
+    origin = typing.get_origin(kind)
+    arguments = typing.get_args(kind)
     if kind is models.Time:
         return {"type": "string", "format": "date-time"}
     if origin is Annotated:

@@ -61,7 +61,8 @@ def _linked(rows: list[_Row], earlier: dict[tuple[_Row, ...], str]) -> Iterator[
     while index < len(rows):
         path, mark, kind, text = rows[index]
         if link := earlier.get(nested := _nested(rows, path)):
-            text, index = f"{text} {link}".strip(), index + len(nested)
+            text = f"{text} {link}".strip()
+            index = index + len(nested)
         yield path, mark, kind, text
         index += 1
 

@@ -27,7 +27,8 @@ class Api:
     def __init__(self, cluster: Cluster, stem: str = "admin", timeout: float = 10.0) -> None:
         self._context = ssl.create_default_context(cafile=str(cluster.pki / "ca.crt"))
         self._context.load_cert_chain(cluster.pki / f"{stem}.crt", cluster.pki / f"{stem}.key")
-        self._host, self._timeout = cluster.machine, timeout
+        self._host = cluster.machine
+        self._timeout = timeout
         self._connection: http.client.HTTPSConnection | None = None
 
     def call(self, method: str, path: str, body: object = None, kind: str = "application/json") -> Any:

@@ -130,7 +130,8 @@ def _keep_logs(cluster: Cluster) -> Path:
 
 
 def _up(cluster: Cluster) -> None:
-    binary, coredns = programs.ensure("kubebox"), programs.ensure("coredns")
+    binary = programs.ensure("kubebox")
+    coredns = programs.ensure("coredns")
     pause = nodeimages.unpack(nodeimages.pause_archive(programs.ensure("pause")))
     processes = Processes(cluster.folder)
     cluster.folder.mkdir(parents=True, exist_ok=True)

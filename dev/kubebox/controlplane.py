@@ -15,14 +15,18 @@ from dev.kubebox.api import Api
 from dev.kubebox.names import DOMAIN, Cluster
 from dev.kubebox.processes import Processes
 
-ETCD, API_SERVER, MANAGER, SCHEDULER = "etcd", "kube-apiserver", "kube-controller-manager", "kube-scheduler"
+ETCD = "etcd"
+API_SERVER = "kube-apiserver"
+MANAGER = "kube-controller-manager"
+SCHEDULER = "kube-scheduler"
 
 
 def etcd_command(
     binary: Path, data: Path, address: str, client_port: int = 2379, peer_port: int = 2380
 ) -> list[object]:
     """etcd that forgets with the machine: nothing of a throw-away cluster's state is worth a disk flush."""
-    client, peer = f"http://{address}:{client_port}", f"http://{address}:{peer_port}"
+    client = f"http://{address}:{client_port}"
+    peer = f"http://{address}:{peer_port}"
     return [
         *(binary, "etcd", "--data-dir", data, "--unsafe-no-fsync", "--log-level", "warn"),
         *("--listen-client-urls", client, "--advertise-client-urls", client),

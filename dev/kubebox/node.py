@@ -58,7 +58,8 @@ def cni_folder() -> Path:
 
 def prepare(node: Node, authority: pki.Authority) -> None:
     """Write a node's settings and certificate; starts nothing."""
-    root, cluster = node.folder, node.cluster
+    root = node.folder
+    cluster = node.cluster
     (root / "cni").mkdir(parents=True, exist_ok=True)
     settings = _CONTAINERD.format(root=root, run=node.run, socket=node.containerd, pause=PAUSE, cni=cni_folder())
     (root / "containerd.toml").write_text(settings)
@@ -85,7 +86,8 @@ def prepare(node: Node, authority: pki.Authority) -> None:
 
 
 def _kubelet(node: Node) -> dict[str, object]:
-    certificates, root = node.cluster.pki, node.folder
+    certificates = node.cluster.pki
+    root = node.folder
     return {
         "apiVersion": "kubelet.config.k8s.io/v1beta1",
         "kind": "KubeletConfiguration",

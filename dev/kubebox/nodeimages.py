@@ -88,7 +88,8 @@ def _blob(digest: str) -> str:
 
 def _add(tar: tarfile.TarFile, name: str, content: IO[bytes], size: int, mode: int = 0o644) -> None:
     entry = tarfile.TarInfo(name)
-    entry.size, entry.mode = size, mode
+    entry.size = size
+    entry.mode = mode
     tar.addfile(entry, content)
 
 
@@ -105,7 +106,8 @@ def unpack(archive: Path) -> list[Packed]:
         for entry in json.loads(read("manifest.json")):
             config = read(entry["Config"])
             digests = json.loads(config)["rootfs"]["diff_ids"]
-            layers, is_compressed = [], False
+            layers = []
+            is_compressed = False
             for member, digest in zip(entry["Layers"], digests, strict=True):
                 info = tar.getmember(member)
                 while info.issym() or info.islnk():  # the same layer twice

@@ -82,7 +82,8 @@ class Processes:
             entry = self._entry(name)
             if entry is None:
                 raise DevError(f"{name} was never started here")
-            argv, env = entry["argv"], entry["env"]
+            argv = entry["argv"]
+            env = entry["env"]
             assert isinstance(argv, list)
             assert isinstance(env, dict)
             self.start(name, argv, env=env)

@@ -55,7 +55,8 @@ def work(claims: list[Object], volumes: list[Object]) -> Work:
     by_name = {v["metadata"]["name"]: v for v in volumes}
     found = Work([], [], [])
     for claim in claims:
-        spec, meta = claim["spec"], claim["metadata"]
+        spec = claim["spec"]
+        meta = claim["metadata"]
         if spec.get("storageClassName") not in (CLASS, DIRECTORY_CLASS) or "deletionTimestamp" in meta:
             continue
         volume = by_name.get(spec.get("volumeName") or volume_name(claim))

@@ -61,7 +61,8 @@ def _all() -> list[Path]:
 def _fill(root: Path, archives: Iterable[Path]) -> None:
     folder = RUN / f"seed-{os.getpid()}"
     folder.mkdir(parents=True, exist_ok=True)
-    socket, settings = folder / "containerd.sock", folder / "containerd.toml"
+    socket = folder / "containerd.sock"
+    settings = folder / "containerd.toml"
     settings.write_text(_SETTINGS.format(root=root, run=folder, socket=socket))
     processes = Processes(folder)
     try:

@@ -53,7 +53,8 @@ def _wait_stopped(pid: int) -> None:
 
 def put_back(cluster: Cluster) -> None:
     """The state that `take` remembered is that of now; returns when the API server is ready."""
-    processes, data = Processes(cluster.folder), cluster.folder / "etcd"
+    processes = Processes(cluster.folder)
+    data = cluster.folder / "etcd"
     if not _copy(cluster).is_dir():
         raise DevError("no state was remembered")
     processes.stop(API_SERVER)

@@ -24,7 +24,9 @@ def bytes_of(quantity: str) -> int:
     match = re.fullmatch(r"(\d+)(?:\.(\d+))?([kMGT]i?|Ki)?", quantity)
     if not match or (match.group(3) or "") not in _UNITS:
         raise DevError(f"`{quantity}` is not a size such as 500Mi or 2Gi")
-    whole, fraction, unit = match.group(1), match.group(2) or "", _UNITS[match.group(3) or ""]
+    whole = match.group(1)
+    fraction = match.group(2) or ""
+    unit = _UNITS[match.group(3) or ""]
     scale: int = 10 ** len(fraction)
     return -(-int(whole + fraction) * unit // scale)
 

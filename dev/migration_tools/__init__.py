@@ -25,7 +25,8 @@ def install_prisma_8(project: Path, engine: str) -> dict[str, str]:
     The package `prisma` also needs its cloud platform's dependencies, so the program is built from the toolchain
     package. The packages for SQLite are a release candidate.
     """
-    packages, modules = node.install(Path(__file__).with_name(f"prisma8-{engine}")), project / "node_modules"
+    packages = node.install(Path(__file__).with_name(f"prisma8-{engine}"))
+    modules = project / "node_modules"
     (modules / ".bin").mkdir(parents=True)
     (modules / "@prisma").symlink_to(packages.modules / "@prisma")
     (modules / ".bin/prisma").symlink_to(shutil.copy(Path(__file__).with_name("prisma.mjs"), modules))

@@ -81,7 +81,8 @@ def run_recent(runner: Runner, areas: Sequence[Area]) -> Summary:
     saved = runner.reports / CORE_SUMMARY
     if not saved.exists():
         raise DevError(f"{saved} is missing; run `make test` first")
-    files, changes = list_files(runner.project), ci.recent_changes(runner.project)
+    files = list_files(runner.project)
+    changes = ci.recent_changes(runner.project)
     importers = read_importers(runner.project, files)
     parts = ci.order_parts(areas, files, changes, importers, ci.rotation_seed(runner.project))
 
@@ -141,7 +142,8 @@ def main() -> None:
     parser.add_argument("command", choices=("check", "check-map", "test", "area", "long", "recent"))
     parser.add_argument("names", nargs="*", metavar="NAME")
     split = sys.argv.index("--") if "--" in sys.argv else len(sys.argv)
-    args, pytest_args = parser.parse_args(sys.argv[1:split]), sys.argv[split + 1 :]
+    args = parser.parse_args(sys.argv[1:split])
+    pytest_args = sys.argv[split + 1 :]
     if args.command != "area" and (args.names or pytest_args):
         parser.error("only `area` takes names and pytest arguments")
     on_end(lambda number: sys.exit(128 + number))  # so that the `finally` blocks clean up

@@ -25,7 +25,8 @@ def read_importers(project: Path, files: Iterable[str]) -> Importers:
 def import_distances(changes: Iterable[str], importers: Importers) -> dict[str, int]:
     """Return the files that depend on the changes: 0 for a changed file, 1 for a file that imports it, and so on."""
     distances: dict[str, int] = {}
-    level, distance = set(changes), 0
+    level = set(changes)
+    distance = 0
     while level:
         distances |= dict.fromkeys(level, distance)
         level = {importer for path in level for importer in importers.get(path, ())} - distances.keys()

@@ -93,7 +93,8 @@ class Runner:
         print(f"--- {stage.name}", flush=True)
         started = time.monotonic()
         command = list(stage.command)
-        results, junit = self.reports / f"{stage.name}.jsonl", self.reports / f"{stage.name}.xml"
+        results = self.reports / f"{stage.name}.jsonl"
+        junit = self.reports / f"{stage.name}.xml"
         if stage.tests:
             self.reports.mkdir(parents=True, exist_ok=True)
             results.write_text("")

@@ -28,7 +28,8 @@ def server(tools: Path, short_folder: Path) -> Iterator[Postgres]:
 
 @pytest.fixture
 def sqlite(tmp_path: Path) -> Backups:
-    original, copy = f"file:{tmp_path / 'original.db'}", f"file:{tmp_path / 'copy.db'}"
+    original = f"file:{tmp_path / 'original.db'}"
+    copy = f"file:{tmp_path / 'copy.db'}"
     return Backups(tmp_path / "store", url=original, admin_url=original, copy_url=copy, copy_admin_url=copy)
 
 

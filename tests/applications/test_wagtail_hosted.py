@@ -12,7 +12,8 @@ from tests.postgres.backup.bed import Postgres
 
 
 def test_the_owner_restores_the_site_in_place(postgresql: Backups, server: Postgres, tmp_path: Path) -> None:
-    backups, database = replace(postgresql, admin_url=postgresql.url), str(Server.from_url(postgresql.url).database)
+    backups = replace(postgresql, admin_url=postgresql.url)
+    database = str(Server.from_url(postgresql.url).database)
     server.sql("CREATE SCHEMA provider", "CREATE TABLE provider.settings AS SELECT 1", database=database)
     site = Wagtail(backups.url, tmp_path / "media").create(articles=12)
     data = site.dumpdata()

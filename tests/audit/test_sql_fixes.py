@@ -117,7 +117,10 @@ class Application:
     """Logs in with the credentials in the Secret of a rotated owner."""
 
     def __init__(self, server):
-        self.server, self.login, self.sessions, self.now = server, "app", [], time.time()
+        self.server = server
+        self.login = "app"
+        self.sessions = []
+        self.now = time.time()
         self.source = PostgresSource(Server("db-1", self._admin, self._admin, "postgres"), clock=lambda: self.now)
 
     def _admin(self, database, **settings):
@@ -251,7 +254,8 @@ async def test_a_sqlite_fix(tmp_path, monkeypatch, case):
 
 def kinds_with_sql(source):
     """Yield the ID of each Finding that gets SQL. An ID that cannot be resolved is yielded as its source text."""
-    tree, fields = ast.parse(source), [each.name for each in dataclasses.fields(Finding)]
+    tree = ast.parse(source)
+    fields = [each.name for each in dataclasses.fields(Finding)]
 
     def calls(node, name, parameters):
         for call in ast.walk(node):
@@ -269,7 +273,8 @@ def kinds_with_sql(source):
 
 @pytest.mark.core
 def test_every_kind_of_fix_has_a_case():
-    package, printed = Path(matriarch.__file__).parent, set()
+    package = Path(matriarch.__file__).parent
+    printed = set()
     for path in package.rglob("*.py"):
         if "Finding(" in (source := path.read_text()):
             engine = "sqlite" if "sqlite" in str(path.relative_to(package)) else "postgresql"

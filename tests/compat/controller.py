@@ -95,7 +95,8 @@ def http_get(port: int, path: str) -> str:
 
 
 def _describe(item: Object) -> Iterator[tuple[str, str]]:
-    metadata, kind = item["metadata"], item["kind"]
+    metadata = item["metadata"]
+    kind = item["kind"]
     labels = metadata.get("labels", {})
     name = f"Job {labels['matriarch.dev/job']}" if kind == "Job" else f"{kind} {metadata['name']}"
     if kind == "Job" or metadata["name"].startswith("fresh"):

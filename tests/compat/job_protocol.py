@@ -25,7 +25,8 @@ def walk(annotation: Any, path: str) -> Iterator[tuple[str, Field[Any]]]:
 
 
 def main() -> None:
-    task, result = dict(walk(JobSpec, "JobSpec")), dict(walk(Result, "Result"))
+    task = dict(walk(JobSpec, "JobSpec"))
+    result = dict(walk(Result, "Result"))
     always_sent = [path for path, field in task.items() if not LEFT_OUT.items() <= field.metadata.items()]
     required = [path for path, field in result.items() if field.default is field.default_factory is MISSING]
     kinds = [f"{kind.task}{' (SQLite)' * kind.sqlite}: {kind.entry_point} as {kind.label}" for kind in KINDS]

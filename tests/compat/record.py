@@ -35,7 +35,8 @@ def main() -> None:
         command.add_argument("name", choices=recorders)
         command.set_defaults(release=release)
     arguments = parser.parse_args()
-    release, name = arguments.release, arguments.name
+    release = arguments.release
+    name = arguments.name
     with tempfile.TemporaryDirectory() as folder:
         recorded = RECORDERS[release][name](release, Checkout(release.check_out(Path(folder))))
     (release.data / f"{name}.json").write_text(json.dumps(recorded, indent=1) + "\n")

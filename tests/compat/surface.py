@@ -103,7 +103,8 @@ def rest_api(checkout: Checkout) -> set[str]:
     found = {item for name, schema in document["components"]["schemas"].items() for item in fields(schema, name)}
     for path, operations in document["paths"].items():
         for method in operations.keys() & {"get", "post", "put", "patch", "delete"}:
-            route, operation = f"{method.upper()} {path}", operations[method]
+            route = f"{method.upper()} {path}"
+            operation = operations[method]
             parameters = (*operations.get("parameters", ()), *operation.get("parameters", ()))
             found |= {route, *(f"{route} -> {status}" for status in operation["responses"])}
             found |= {f"{route} {parameter['in']} {parameter['name']}" for parameter in parameters}

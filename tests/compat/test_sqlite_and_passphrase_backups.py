@@ -12,7 +12,8 @@ from tests.compat.postgres import Server, workspace
 from tests.compat.release import V0_3_SECOND, Checkout
 
 EXPECTED = V0_3_SECOND.read("backups")
-BACKUPS, KEYS = EXPECTED["backups"], EXPECTED["keys"]
+BACKUPS = EXPECTED["backups"]
+KEYS = EXPECTED["keys"]
 SQLITE_STORES = [name for name in BACKUPS if name.startswith("sqlite")]
 product = Checkout()
 
@@ -59,7 +60,8 @@ def test_the_release_opens_a_store_that_records_a_failed_check(stores: Path, tmp
 
 def test_store_that_was_rotated_to_a_passphrase_restores_and_takes_new_backups(stores: Path) -> None:
     env = {"BACKUP_ENCRYPTION_KEY": (stores / "throw-away.passphrase").read_text("utf-8").strip()}
-    store, url = ("--store", stores / "sqlite-key"), f"file:{stores}/app.db"
+    store = ("--store", stores / "sqlite-key")
+    url = f"file:{stores}/app.db"
     product.output("restore", *store, "--to", url, env=env)
     assert sqlite.content(stores / "app.db") == BACKUPS["sqlite-key"]["rows"]
     product.output("verify", *store, "--against", url, env=env)

@@ -47,7 +47,8 @@ def test_an_undo_is_not_repeated(state: Path, source: Server) -> None:
 
 
 def test_an_import_catches_up_cuts_over_and_finishes(state: Path, source: Server) -> None:
-    recorded, insert = RECORDED["import"], "BEGIN READ WRITE; INSERT INTO note (body) VALUES ('new'); COMMIT"
+    recorded = RECORDED["import"]
+    insert = "BEGIN READ WRITE; INSERT INTO note (body) VALUES ('new'); COMMIT"
     with recorded_server(state / "target").running() as target:
         moved = f"replace(subconninfo, '{recorded['source_socket']}', '{source.data}')"
         target.sql(f"UPDATE pg_subscription SET subconninfo = {moved}", "postgres")
@@ -78,7 +79,8 @@ def test_a_restore_point_is_found_by_its_time(state: Path, name: str) -> None:
 
 
 def test_a_failed_drill_still_counts_and_a_cleared_failure_does_not(state: Path) -> None:
-    recorded, store = RECORDED["failed_checks"], options(state, "failed-checks")
+    recorded = RECORDED["failed_checks"]
+    store = options(state, "failed-checks")
     listing = product.run(product.command("backups", *store, "-o", "json"))
     assert listing.returncode == 1
     assert_contains(json.loads(listing.stdout), recorded["listing"])
@@ -101,7 +103,8 @@ def test_an_owner_restores_in_place(state: Path, hosted: Server, form: str) -> N
     def dump() -> list[str]:
         return [line for line in hosted.dump("shop").splitlines() if "restrict " not in line]  # a random key
 
-    before, backup = dump(), RECORDED["owner"]["backups"][form]
+    before = dump()
+    backup = RECORDED["owner"]["backups"][form]
     hosted.sql("DROP TABLE private; DELETE FROM orders")
     target = ("--to", hosted.url("shop", "app"), "--in-place", "--drop-old", "--yes")
     product.output("restore", *options(state, "owner"), "--backup", backup, *target)

@@ -19,7 +19,8 @@ from tests.compat.postgres import DATABASE, Server, background, workspace
 from tests.compat.release import V0_3_FIRST, Checkout
 
 EXPECTED = V0_3_FIRST.read("stores")
-BACKUPS, RECOVERY = EXPECTED["backups"], EXPECTED["recovery"]
+BACKUPS = EXPECTED["backups"]
+RECOVERY = EXPECTED["recovery"]
 KEYS = {"encrypted": "throw-away.key", "public-key": "throw-away.private", "unencrypted": None}
 product = Checkout()
 
@@ -96,7 +97,8 @@ def test_logical_restore(stores: Path, empty_server: Server, name: str) -> None:
 
 @pytest.mark.parametrize("name", ["physical", "incremental"])
 def test_physical_restore(stores: Path, scratch: Path, name: str) -> None:
-    backup, data = BACKUPS[name], scratch / "data"
+    backup = BACKUPS[name]
+    data = scratch / "data"
     product.output("restore", *options(stores, "encrypted"), "--backup", backup["id"], "--to-directory", data)
     assert restored_rows(data) == backup["rows"]
 
@@ -110,7 +112,8 @@ def test_physical_restore(stores: Path, scratch: Path, name: str) -> None:
     ids=["to-a-time", "to-the-end-of-the-second-timeline"],
 )
 def test_recovery_from_the_wal_archive(stores: Path, scratch: Path, target: tuple[str, ...], rows: list[str]) -> None:
-    store, data = options(stores, "encrypted"), scratch / "data"
+    store = options(stores, "encrypted")
+    data = scratch / "data"
     product.output("restore", *store, "--to-directory", data, "--wal-archive", *target)
     with background(product.command("wal", *store, "--directory", data), scratch / "wal.log", product.environment()):
         wait("the socket of `matriarch wal`", (scratch / "data.wal").exists, timeout=60)
@@ -127,7 +130,8 @@ def test_decryptor_restores_a_plain_backup(stores: Path, scratch: Path, empty_se
 
 
 def test_decryptor_restores_a_directory_backup(stores: Path, scratch: Path, empty_server: Server) -> None:
-    backup, out = BACKUPS["directory"], scratch / "out"
+    backup = BACKUPS["directory"]
+    out = scratch / "out"
     decrypt("backup", stores / "throw-away.key", stores / "encrypted", out, "--id", backup["id"])
     empty_server.sql(f"\\i {out}/before.sql", "postgres")
     for part in (out / DATABASE).glob("*.sql"):

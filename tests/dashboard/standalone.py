@@ -17,7 +17,8 @@ from dev.ports import free_port
 @contextmanager
 def serve(folder: Path, url: str, *options: str) -> Iterator[tuple[str, subprocess.Popen[bytes]]]:
     """Run `matriarch serve`, and yield its address and its process."""
-    port, log = free_port("127.0.0.1"), folder / "serve.log"
+    port = free_port("127.0.0.1")
+    log = folder / "serve.log"
     command = [sys.executable, "-m", "matriarch.cli.main", "serve", "--url", url, "--port", str(port)]
     command += ["--store", str(folder / "store"), "--unencrypted", *options]
     environment = {**os.environ, "PYTHONPATH": str(PROJECT / "operator"), "XDG_STATE_HOME": str(folder)}

@@ -14,7 +14,8 @@ from playwright.async_api import Browser, ConsoleMessage, Locator, Page, expect
 from dev.browser import chromium, ensure_axe
 
 MARKUP = '<img src="x" onerror="alert(1)"><b>bold</b>'
-WIDE, NARROW = (1280, 900), (360, 740)
+WIDE = (1280, 900)
+NARROW = (360, 740)
 
 _RUN_AXE = """async () => (await axe.run({resultTypes: ["violations"], preload: false})).violations.map(
     ({id, nodes}) => `${id}: ${nodes[0].html.slice(0, 200)}: ${nodes[0].failureSummary}`)"""

@@ -34,7 +34,8 @@ async def test_the_link_opens_the_cluster_with_query_text(browser: Browser, lapt
 
         # An older monitor has no list of queries, so the page shows those of the report.
         report = replace(REPORT, queries=(replace(REPORT.queries[0], query="TABLE t"),), findings=(UNCHECKED,))
-        laptop.monitor.report, laptop.monitor.unknown_path = report, "/v1/queries"
+        laptop.monitor.report = report
+        laptop.monitor.unknown_path = "/v1/queries"
         await page.reload()
         await expect(page.locator(".query-link")).to_have_text("TABLE t")
         await tab.open("findings")

@@ -45,7 +45,8 @@ async def test_without_a_primary_every_page_is_read_from_a_replica(api: Api) -> 
     # orders-3 is asked first, but has lost its Pod. Only orders-1 has a certificate for query text.
     survivor = {**instances()[0], "role": "replica", "ready": False}
     gone = [{"name": "orders-3", "state": "running", "lsn": "0/1"}, {"name": "orders-2", "state": "unreachable"}]
-    since, until = "2026-03-01T02:00:09Z", "2026-03-03T05:00:09Z"
+    since = "2026-03-01T02:00:09Z"
+    until = "2026-03-03T05:00:09Z"
     await api.set_status(
         primary=None,
         instanceStatuses=[survivor, *gone],

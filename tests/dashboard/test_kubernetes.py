@@ -36,7 +36,8 @@ async def tab(browser: Browser, web: Replicas) -> AsyncIterator[Tab]:
 
 def token_for(world: World, name: str, verbs: str = "") -> str:
     """Return the token of a new account that has these verbs in the namespace."""
-    kubectl, scope = world.kubectl, ("-n", world.namespace)
+    kubectl = world.kubectl
+    scope = ("-n", world.namespace)
     kubectl.run("create", "serviceaccount", name, *scope)
     if verbs:
         kubectl.run("create", "role", name, f"--verb={verbs}", f"--resource={KINDS}", *scope)
@@ -177,7 +178,8 @@ async def test_a_stale_status_shows_the_primary_of_the_lease(world: World, tab: 
 
 async def test_signing_in_and_out(world: World, tab: Tab) -> None:
     await world.cluster()
-    page, urls = tab.page, list[str]()
+    page = tab.page
+    urls = list[str]()
     page.on("request", lambda request: urls.append(request.url))
     await page.goto(f"{tab.url}/#/clusters/{world.namespace}/orders/events")
     await expect(page.get_by_label("Token")).to_be_focused()
@@ -257,7 +259,8 @@ async def test_polling_pauses_when_hidden_and_backs_off(world: World, tab: Tab) 
     await world.cluster()
     await report_primary(world, "orders-1")
     await open_orders(tab, world)
-    page, polls = tab.page, list[float]()
+    page = tab.page
+    polls = list[float]()
     page.on("request", lambda request: polls.append(time.monotonic()) if "/overview" in request.url else None)
     set_hidden = """hidden => {
         Object.defineProperty(document, "hidden", {value: hidden, configurable: true});

@@ -47,7 +47,8 @@ async def test_from_a_slow_database_to_the_fix_by_keyboard(
 
     with serve(tmp_path, url, "--allow-restore") as (address, _):
         async with open_tab(browser, address) as tab:
-            page, keyboard = tab.page, tab.page.keyboard
+            page = tab.page
+            keyboard = tab.page.keyboard
             await page.goto(address)  # without a sign-in, straight to the only database
             await tab.tab_to(tab.card("Findings").get_by_role("link", name="Missing index"))
             await keyboard.press("Enter")

@@ -73,11 +73,14 @@ class Laptop:
 
     def _mounts(self) -> list[str]:
         """Hide /proc, and let the user run this Python and the cached programs even if they are in root's home."""
-        save, cover, restore = [], [], []
+        save = []
+        cover = []
+        restore = []
         for number, path in enumerate({Path(p).resolve() for p in (sys.prefix, sys.base_prefix, CACHE / "bin")}):
             closed = [p for p in reversed([path, *path.parents]) if not p.stat().st_mode & stat.S_IXOTH]
             if closed:
-                folder, saved = shlex.quote(str(path)), shlex.quote(str(self.home / "mounts" / str(number)))
+                folder = shlex.quote(str(path))
+                saved = shlex.quote(str(self.home / "mounts" / str(number)))
                 save.append(f"mkdir -p {saved}; mount --bind {folder} {saved}")
                 cover.append(f"mount -t tmpfs -o mode=755 none {shlex.quote(str(closed[0]))}")
                 restore.append(f"mkdir -p {folder}; mount --bind {saved} {folder}")
@@ -108,7 +111,8 @@ def laptop_for(cluster: Cluster) -> Iterator[Laptop]:
 
 @contextlib.contextmanager
 def _network(cluster: Cluster) -> Iterator[str]:
-    netns, link = f"matriarch-{cluster.name}-laptop", f"{cluster.bridge}lt"
+    netns = f"matriarch-{cluster.name}-laptop"
+    link = f"{cluster.bridge}lt"
     firewall = f"""
         table inet laptop {{
           chain output {{

@@ -117,7 +117,8 @@ def test_a_hung_heartbeat_is_replaced(pod: Pod) -> None:
 
 def test_backends_of_a_dead_postmaster_are_ended_on_request(pod: Pod) -> None:
     postmaster, backend = start_postmaster(pod)
-    heartbeat, agent = pod.child("stand_in_heartbeat"), pod.child("stand_in_agent")
+    heartbeat = pod.child("stand_in_heartbeat")
+    agent = pod.child("stand_in_agent")
     os.kill(postmaster, signal.SIGKILL)
     assert pod.call("event", timeout=5)["status"] == -9
     assert alive(backend)
@@ -153,7 +154,9 @@ def test_arming_needs_a_deadline_that_is_still_to_come(pod: Pod) -> None:
 
 def test_past_the_deadline_everything_ends_and_starts_again_in_place(pod: Pod) -> None:
     postmaster, backend = start_postmaster(pod)
-    pid1, heartbeat, agent = pod.pid1, pod.child("stand_in_heartbeat"), pod.child("stand_in_agent")
+    pid1 = pod.pid1
+    heartbeat = pod.child("stand_in_heartbeat")
+    agent = pod.child("stand_in_agent")
     deadline = pod.deadline_in(0.5)
     pod.call("arm")
     wait_for(lambda: is_suspended(backend) and is_suspended(postmaster))

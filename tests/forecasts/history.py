@@ -23,7 +23,8 @@ def write_past(
 ) -> None:
     """The volume's use, the age and the sequences grow to the given values at `now`. Connections follow the day."""
     for seconds in range(int(days * DAY), 1799, -1800):
-        time, ago = now - seconds, seconds / DAY
+        time = now - seconds
+        ago = seconds / DAY
         wave = math.sin(2 * math.pi * time / DAY)
         point = MetricPoint(
             time,

@@ -59,7 +59,8 @@ async def test_forecasts_reach_the_document_the_metrics_and_the_report(primary, 
 
 
 async def test_a_new_cluster_reports_a_volume_that_is_filling(primary, start_monitor):
-    (used, size), now = VolumeMeter(primary.paths.volume).usage(), time.time()
+    used, size = VolumeMeter(primary.paths.volume).usage()
+    now = time.time()
     with closing(HistoryStore(primary.paths.volume / "monitor" / "history.db")) as store:
         for ago in range(1500, 0, -60):
             earlier = round(used - (size - used) * ago / (8 * HOUR))

@@ -17,14 +17,16 @@ def edited(content: dict[str, bytes], data: bytes) -> dict[str, bytes]:
     store = dict(content)
     keys = sorted(content)
     for what, which, high, low, much, value in _EDIT.iter_unpack(data[: len(data) // 7 * 7][: 7 * MOST]):
-        key, other = keys[which % len(keys)], keys[(which + 1 + value) % len(keys)]
+        key = keys[which % len(keys)]
+        other = keys[(which + 1 + value) % len(keys)]
         old = store.get(key, b"")
         at = ((high << 8 | low) * (len(old) + 1)) >> 24
         new = _edit(what % 12, old, at, much, value, store.get(other, b""))
         if new is None:
             store.pop(key, None)
         elif what % 12 == 11:  # swapped with another one
-            store[key], store[other] = new, old
+            store[key] = new
+            store[other] = old
         else:
             store[key] = new
     return store

@@ -67,7 +67,8 @@ def child(target: str, arguments: list[str]) -> None:
 
 def piece(target: str, seconds: float) -> dict[str, Any]:
     """Fuzz one target for a while; what came of it is one line of runs.jsonl."""
-    corpus, found = OUT / "corpus" / target, FINDINGS / target
+    corpus = OUT / "corpus" / target
+    found = FINDINGS / target
     for folder in (corpus, found, CORPUS / target):
         folder.mkdir(parents=True, exist_ok=True)
     before = set(found.iterdir())
@@ -138,7 +139,8 @@ def _longest(target: str) -> int:
 
 
 def fuzz(targets: list[str], minutes: float) -> int:
-    end, bad = time.monotonic() + minutes * 60, 0
+    end = time.monotonic() + minutes * 60
+    bad = 0
     while (left := end - time.monotonic()) > 5:
         for target in targets:
             seconds = min(PIECE, max(5.0, left / len(targets)), end - time.monotonic())
@@ -160,7 +162,8 @@ def report() -> None:
         total[record["target"]].append(record)
     print(f"{'target':14} {'minutes':>8} {'executions':>11} {'coverage':>9} {'corpus':>7} {'findings':>9}")
     for target, some in sorted(total.items()):
-        minutes, executions = sum(r["seconds"] for r in some) / 60, sum(r["executions"] for r in some)
+        minutes = sum(r["seconds"] for r in some) / 60
+        executions = sum(r["executions"] for r in some)
         findings = sum(len(r["findings"]) for r in some)
         print(
             f"{target:14} {minutes:8.1f} {executions:11} {max(r['coverage'] for r in some):9} "
@@ -176,7 +179,8 @@ def report() -> None:
 def minimise(targets: list[str]) -> None:
     """The fewest inputs that reach what all of them reach, by libFuzzer's merge, into the corpus of the repository."""
     for target in targets:
-        grown, kept = OUT / "corpus" / target, OUT / "merged" / target
+        grown = OUT / "corpus" / target
+        kept = OUT / "merged" / target
         kept.mkdir(parents=True, exist_ok=True)
         subprocess.run(
             [

@@ -154,7 +154,8 @@ ORIGIN = Origin(
 
 def build() -> World:
     with _no_chance(b"matriarch"):
-        sealed, clear = Memory(), Memory()
+        sealed = Memory()
+        clear = Memory()
         texts: dict[str, bytes] = {}
         trees: dict[str, dict[str, bytes]] = {}
         plain: dict[str, bytes] = {}
@@ -165,7 +166,8 @@ def build() -> World:
             _physical(store, f"{letter}physicala", 2, trees, plain, FILES, encrypted=encrypted)
             if encrypted:
                 _physical(store, "sphysicalb", 3, trees, plain, {**FILES, "base/1/2601": b"x"}, encrypted=True)
-        wal, spread = _wal(sealed), Memory()
+        wal = _wal(sealed)
+        spread = Memory()
         _directory(spread, "dlogicalaa", texts)
         return World(sealed.content, clear.content, texts, trees, wal, plain, spread.content)
 
@@ -225,9 +227,11 @@ def _physical(
     dek, encryption = _keys(encrypted)
     sealing = Sealing(backup_id=name, origin=ORIGIN, dek=dek, encryption=encryption)
     compressor = zstandard.ZstdCompressor(level=1)
-    packs, listed = [], []
+    packs = []
+    listed = []
     for number, some in enumerate((list(files)[:3], list(files)[3:])):
-        path, at = sealing.pack(number), 0
+        path = sealing.pack(number)
+        at = 0
         with ObjectWriter(store, path, sealing.context(path, "pack"), sealing, compressor, estimate=0) as writer:
             for file in some:
                 content = files[file]

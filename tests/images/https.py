@@ -18,7 +18,8 @@ from tests.own_certificates import company_ca, issue
 @contextlib.contextmanager
 def serving(handler: Callable[..., BaseHTTPRequestHandler], folder: Path) -> Iterator[str]:
     """Yield the server's URL."""
-    issued, context = issue(company_ca(), ["localhost"]), ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    issued = issue(company_ca(), ["localhost"])
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     (folder / "server.pem").write_text(issued["tls.crt"] + issued["tls.key"])
     (folder / "ca.pem").write_text(issued["ca.crt"] + write_secrets(folder / "secrets")["ca"].read_text())
     context.load_cert_chain(folder / "server.pem")

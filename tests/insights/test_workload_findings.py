@@ -311,7 +311,8 @@ async def test_missing_statistics_and_privileges_give_notes(pg: Postgres) -> Non
 
 
 async def test_history_survives_a_restart_a_crash_and_a_reset(pg: Postgres, tmp_path: Path) -> None:
-    clock, errors = Clock(), iter(range(0, 10**6, 120))
+    clock = Clock()
+    errors = iter(range(0, 10**6, 120))
     source = PostgresSource(
         pg.server(), tmp_path / "history.db", lambda: ExtraMetrics(errors=next(errors)), clock=clock
     )
@@ -367,10 +368,8 @@ async def test_the_standbys_workload_counts(pg: Postgres, tmp_path: Path) -> Non
 
         await eventually(is_streaming, "the standby streams")
         clock = Clock()
-        primary, replica = (
-            PostgresSource(pg.server(), clock=clock),
-            PostgresSource(standby.server("orders-2"), clock=clock),
-        )
+        primary = PostgresSource(pg.server(), clock=clock)
+        replica = PostgresSource(standby.server("orders-2"), clock=clock)
         await clock.sample_after(0, primary, replica)
         assert found(await primary.report(), "unused-index") == []
         await clock.sample_after(15 * DAY, primary, replica)

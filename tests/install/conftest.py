@@ -45,7 +45,8 @@ def each_version(
     binary = programs.ensure("kubebox")
     if request.param == OLDEST:
         # kubebox takes the component as its first argument. Only the API server is replaced, and etcd stays.
-        old, new = shlex.quote(str(oldest_kube_apiserver())), shlex.quote(str(binary))
+        old = shlex.quote(str(oldest_kube_apiserver()))
+        new = shlex.quote(str(binary))
         binary = folder / "kubebox"
         binary.write_text(
             f'#!/bin/sh\nif [ "$1" = kube-apiserver ]; then shift; exec {old} "$@"; fi\nexec {new} "$@"\n'

@@ -40,7 +40,8 @@ def new_namespace(http: Http) -> str:
 
 def test_the_chart_installs(kubectl: Kubectl) -> None:
     programs.ensure("helm")
-    helm, release = Helm(kubectl.kubeconfig), ("matriarch", "--namespace", "by-helm")
+    helm = Helm(kubectl.kubeconfig)
+    release = ("matriarch", "--namespace", "by-helm")
     kubectl.delete_definitions("-f", CRDS)
     helm.run("install", *release, CHART, "--create-namespace")
     try:

@@ -93,7 +93,8 @@ def test_install_yaml_pins_the_images(host, dist, each_version):
 
 
 def test_an_upgrade_with_reused_values_takes_the_new_images(host, rebuilt, each_version):
-    helm, version = Helm(each_version.kubeconfig), f"{__version__}-2"
+    helm = Helm(each_version.kubeconfig)
+    version = f"{__version__}-2"
     values = "watchNamespace=default,crds.enabled=false,rbac.aggregateClusterRoles=false"
     helm.run("install", "team", *chart(host), "--set", values)
     assert named_in(helm.run("get", "manifest", "team")) == in_registry(host)

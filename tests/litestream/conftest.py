@@ -28,7 +28,8 @@ def s3_server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[s3.S3Server]
 @pytest.fixture
 def to_s3(s3_server: s3.S3Server, tmp_path: Path) -> Shipping:
     """Ships to a new bucket over TLS, with a private CA and the credentials as mounted files."""
-    bucket, mounted = f"test-{secrets.token_hex(4)}", tmp_path / "secret"
+    bucket = f"test-{secrets.token_hex(4)}"
+    mounted = tmp_path / "secret"
     s3_server.make_bucket(bucket)
     mounted.mkdir()
     (mounted / "access-key").write_text(f"{s3_server.access_key}\n")  # as `echo ... | base64` leaves it

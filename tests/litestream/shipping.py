@@ -42,7 +42,8 @@ class Shipping:
     """A database with the table `note`, shipped to `store` while `running`."""
 
     def __init__(self, folder: Path, store: StoreSpec) -> None:
-        self.folder, self.store = folder, store
+        self.folder = folder
+        self.store = store
         self.database = folder / "volume" / "app.db"
         self.database.parent.mkdir()
         self.program = programs.ensure("litestream")

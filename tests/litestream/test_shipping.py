@@ -44,7 +44,8 @@ def test_each_point_in_time_is_restored_and_times_outside_are_refused(
     before = datetime.now(UTC)
     assert refusal(shipping, None) == Reason.BACKUP_NOT_FOUND
     with shipping.running():
-        first, second = shipping.add("first"), shipping.add("second")
+        first = shipping.add("first")
+        second = shipping.add("second")
         execute(shipping.database, "DELETE FROM note")
         idle = shipping.wait_shipped()
 
@@ -78,7 +79,8 @@ def test_a_damaged_file_fails_the_restore(to_directory: Shipping) -> None:
     with to_directory.running():
         to_directory.add(os.urandom(20_000).hex())
     for file in (to_directory.folder / "store").rglob("*.ltx"):
-        content, times = bytearray(file.read_bytes()), file.stat()
+        content = bytearray(file.read_bytes())
+        times = file.stat()
         content[len(content) // 2] ^= 1
         file.write_bytes(content)
         os.utime(file, ns=(times.st_atime_ns, times.st_mtime_ns))

@@ -27,7 +27,8 @@ def test_a_table_as_of_a_time_is_restored_and_shipped(to_directory: Shipping, mo
             folder=str(tmp_path),
             shipped=ShippedTarget(time=time, shipped_until=time),
         )
-        cluster, file = ClusterIdentity(namespace="shop", name="app", uid=""), str(shipping.database)
+        cluster = ClusterIdentity(namespace="shop", name="app", uid="")
+        file = str(shipping.database)
         spec = JobSpec(task="tables", cluster=cluster, store=shipping.store, sqlite_file=file, tables=task)
         result = asyncio.run(Job(spec).run())
         assert result.ok, result.message

@@ -19,7 +19,8 @@ from tests.maintenance.support import clean_postgresql, clean_sqlite, reported, 
 
 pytestmark = [pytest.mark.core, pytest.mark.timeout(240)]
 
-PAST, FUTURE = "'2020-01-01 00:00:00+00:00'", "'2999-01-01 00:00:00+00:00'"
+PAST = "'2020-01-01 00:00:00+00:00'"
+FUTURE = "'2999-01-01 00:00:00+00:00'"
 
 
 @dataclass(frozen=True)
@@ -190,26 +191,30 @@ FORMATS = [
 @pytest.mark.parametrize("seed", range(len(ZONES)))
 def test_no_live_row_is_deleted_and_every_kept_expired_row_is_reported(engine, seed):
     """Live and expired rows are in separate tables, so that a reported live row cannot stand in for an expired one."""
-    generator, zone = random.Random(seed), ZoneInfo(ZONES[seed])
+    generator = random.Random(seed)
+    zone = ZoneInfo(ZONES[seed])
     if not engine.is_sqlite:
         engine.sql(f"ALTER DATABASE app SET timezone = '{generator.choice(ZONES)}'")
     for number, (column_type, option, render) in enumerate(FORMATS):
         if column_type is None and not engine.is_sqlite:
             continue
         days = generator.choice([0, 0, 1, 90])
-        cutoff, margin = datetime.now(UTC) - timedelta(days), timedelta(minutes=5)
+        cutoff = datetime.now(UTC) - timedelta(days)
+        margin = timedelta(minutes=5)
         distances = [timedelta(hours=generator.uniform(-1, 1) * scale) for scale in (1, 15, 50, 90_000) * 25]
         times = [(cutoff + distance).astimezone(zone) for distance in distances]
         times.append(datetime(9999, 12, 30, tzinfo=zone))
         if column_type == "date":
             times = [time.replace(hour=0, minute=0, second=0) for time in times]
-        live, expired = [t for t in times if t > cutoff + margin], [t for t in times if t < cutoff - margin]
+        live = [t for t in times if t > cutoff + margin]
+        expired = [t for t in times if t < cutoff - margin]
         for table, rows in ((f"live{number}", live), (f"expired{number}", expired)):
             engine.sql(f"CREATE TABLE {table} (id int, expires {column_type or ''})", insert(table, map(render, rows)))
         for stated in dict.fromkeys(("", option.format(zone))):
             assert engine.clean(f"live{number}.expires:{days}{stated}").outcome == "done"
             assert len(engine.ids(f"live{number}")) == len(live), (number, stated)
-            result, kept = engine.clean(f"expired{number}.expires:{days}{stated}"), engine.ids(f"expired{number}")
+            result = engine.clean(f"expired{number}.expires:{days}{stated}")
+            kept = engine.ids(f"expired{number}")
             assert sum(reported(result).values()) == len(kept), (number, stated)
         # With the option, only a clock change can delay a row.
         assert all(expired[row - 1] > cutoff - timedelta(hours=1) for row in kept), number

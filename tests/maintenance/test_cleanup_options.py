@@ -50,7 +50,8 @@ def postgresql(server):
 
 @pytest.mark.parametrize("engine", ["sqlite", "postgresql"])
 def test_each_rule_keeps_its_own_number_of_days(request, engine):
-    application, tables = request.getfixturevalue(engine), ("token", "cart", "invite", "unlisted")
+    application = request.getfixturevalue(engine)
+    tables = ("token", "cart", "invite", "unlisted")
     application.create(*tables)
     rules = ("--cleanup", "token.expires", "--cleanup", "cart.expires:1", "--cleanup", "invite.expires:30d")
 
@@ -76,7 +77,8 @@ def test_a_rule_with_a_schema_keeps_the_table_of_the_same_name_on_the_search_pat
 
 @pytest.mark.parametrize("engine", ["sqlite", "postgresql"])
 def test_the_units_of_the_move_are_read(request, engine):
-    application, now = request.getfixturevalue(engine), datetime.now(UTC).timestamp()
+    application = request.getfixturevalue(engine)
+    now = datetime.now(UTC).timestamp()
     forms = {
         "julian-days": ("double precision", lambda time: time / 86400 + 2440587.5),
         "days": ("integer", lambda time: int(time // 86400)),

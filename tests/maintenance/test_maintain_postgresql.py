@@ -23,7 +23,8 @@ pytestmark = pytest.mark.timeout(240)
 @pytest.mark.parametrize("column_type", ["timestamp(3)", "timestamptz"])
 @pytest.mark.core
 def test_only_expired_rows_are_deleted_whatever_the_time_zone_and_the_names(server, zone, column_type):
-    table, column = 'a"; DROP TABLE x; --\n$1', "ex'pires $2"
+    table = 'a"; DROP TABLE x; --\n$1'
+    column = "ex'pires $2"
     sql(
         server,
         "SET TimeZone = UTC",

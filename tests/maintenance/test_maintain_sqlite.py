@@ -47,7 +47,8 @@ def forms(time):
 def test_every_form_of_a_time_is_read_and_other_values_are_kept(database, journal):
     database.execute(f"PRAGMA journal_mode = {journal}").fetchall()
     database.execute("CREATE TABLE _prisma_migrations (id)")
-    now, hour = datetime.now(UTC), timedelta(hours=1)
+    now = datetime.now(UTC)
+    hour = timedelta(hours=1)
     kept = [*forms(now + hour), None, int((now + hour).timestamp()), 0, "never", "12:00", b"\x00"]
     database.executemany("INSERT INTO Session (expires) VALUES (?)", [(v,) for v in (*forms(now - hour), *kept)])
     assert run(database, "cleanup", dry_run=True).gains == {"rowsDeleted": 0}
@@ -98,7 +99,8 @@ def test_statistics_are_gathered_only_when_they_are_stale(database):
 
 def test_the_command_runs_every_task_and_a_dry_run_leaves_the_file_alone(database, tmp_path):
     database.execute("INSERT INTO Session VALUES (1, '2020-01-01')")
-    before, arguments = (tmp_path / "dev.db").read_bytes(), ("maintain", "-t", "all", "--cleanup", "Session.expires")
+    before = (tmp_path / "dev.db").read_bytes()
+    arguments = ("maintain", "-t", "all", "--cleanup", "Session.expires")
     assert "Would delete 1 rows" in matriarch(*arguments, "--dry-run", cwd=tmp_path, DATABASE_URL="file:./dev.db")
     assert (tmp_path / "dev.db").read_bytes() == before
     report = document(*arguments, "--url", "file:./dev.db", cwd=tmp_path)

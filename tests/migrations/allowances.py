@@ -16,7 +16,8 @@ def rehearse_on_clone(project: Project) -> Rehearsal:
     if project.engine == "sqlite":
         clone = shutil.copy(project.root / "dev.db", project.root / "clone.db")
         return replace(project, url=f"file:{clone}").call(rehearse)
-    name, admin = urlsplit(project.url).path[1:], project.as_superuser()
+    name = urlsplit(project.url).path[1:]
+    admin = project.as_superuser()
     admin.sql(f"CREATE DATABASE {name}_clone TEMPLATE {name} OWNER app")
     try:
         return replace(project, url=project.url.replace(name, f"{name}_clone")).call(rehearse)

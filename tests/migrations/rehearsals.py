@@ -19,7 +19,8 @@ from tests.postgres.backup.bed import KEY, local
 
 
 def back_up_and_rehearse(project: Project) -> Rehearsal:
-    store, scratch = local(project.root / "store"), project.root / "scratch"
+    store = local(project.root / "store")
+    scratch = project.root / "scratch"
 
     async def run() -> Rehearsal:
         name = ""

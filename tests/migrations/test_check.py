@@ -65,7 +65,8 @@ def test_a_refused_deploy_suggests_a_rehearsal_before_an_allowance(sqlite, sql):
 
 
 def test_a_url_is_copied_and_only_touched_tables_are_read(project, monkeypatch):
-    read, store = set(), Scratch.store
+    read = set()
+    store = Scratch.store
     monkeypatch.setattr(
         Scratch, "store", lambda self, reader, table: read.add(table.label) or store(self, reader, table)
     )
@@ -119,7 +120,8 @@ def test_a_copy_reaches_no_foreign_server(postgresql):
 
 
 def test_the_rehearsal_of_a_deploy_reads_a_foreign_table_but_does_not_write_it(postgresql, server):
-    project, options = postgresql.as_superuser(), ("--store", "store", "--rehearse")
+    project = postgresql.as_superuser()
+    options = ("--store", "store", "--rehearse")
     ((name,),) = project.sql("SELECT current_database()")
     project.prepare(
         f"""{START} CREATE EXTENSION postgres_fdw;

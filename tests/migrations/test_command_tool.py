@@ -59,7 +59,9 @@ def free_port():
 
 @pytest.fixture(scope="module")
 def tls_server(tools, short_folder):
-    server, now, port = Postgres(short_folder / "tls").create(), datetime.now(UTC), free_port()
+    server = Postgres(short_folder / "tls").create()
+    now = datetime.now(UTC)
+    port = free_port()
     try:
         settings = (f"port = {port}", "ssl = on", "listen_addresses = '127.0.0.1'")
         server.sql("CREATE ROLE app LOGIN PASSWORD 'test'", *(f"ALTER SYSTEM SET {each}" for each in settings))
@@ -118,7 +120,8 @@ class Pod:
         return (await asyncio.gather(handler, asyncio.to_thread(run_tool)))[0]
 
     async def copy(self):
-        store, source = local(self.folder / "store"), Server.from_url(f"{self.server.url()}&port={self.server.port}")
+        store = local(self.folder / "store")
+        source = Server.from_url(f"{self.server.url()}&port={self.server.port}")
         task = BackupTask(databases=("app",))
         made, _ = await backup(BackupRequest(store=store, servers=[source], prefer="any", key=KEY, task=task))
         return restored_copy(store, (KEY,), made.body.name, CopyOptions(role="app", loopback=True, in_pod=True))
@@ -158,7 +161,8 @@ def real_tools(folder):
     for name, text in files.items():
         (folder / name).parent.mkdir(parents=True, exist_ok=True)
         (folder / name).write_text(text)
-    packages, cli = npm_packages(), prisma.ensure()
+    packages = npm_packages()
+    cli = prisma.ensure()
     (dbmate,) = packages.modules.glob("@dbmate/*/bin/dbmate")
     node = {"PATH": packages.search_path, "NODE_PATH": str(packages.modules)}
     return {

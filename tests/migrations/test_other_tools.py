@@ -46,14 +46,16 @@ def test_alembic_is_not_run_until_it_reads_the_copy(app):
         (app.root / f"db/versions/{number}.py").write_text(f"{header}\ndef upgrade():\n    {code}\n")
 
     run("alembic", "init", "db")
-    ini, env = app.root / "alembic.ini", app.root / "db/env.py"
+    ini = app.root / "alembic.ini"
+    env = app.root / "db/env.py"
     url = app.url.replace("file:", "sqlite:///").replace("%", "%%") + "&port=5432" * (app.engine == "postgresql")
     ini.write_text(re.sub(r"(?m)^sqlalchemy.url = .*", f"sqlalchemy.url = {url}", ini.read_text()))
     add(1, "op.execute('CREATE TABLE guest (id integer PRIMARY KEY, mail text UNIQUE, note text)')")
     run("alembic", "upgrade", "head")
     app.sql(GUESTS)
     add(2, "with op.batch_alter_table('guest') as batch: batch.drop_column('note')")
-    usual, command = env.read_text(), ("--tool", "command", "--", "alembic", "upgrade", "head")
+    usual = env.read_text()
+    command = ("--tool", "command", "--", "alembic", "upgrade", "head")
     deploy(app, "--store", "store", "--yes", *command, reason="CopyNotReached")
     # An application that connects on import opens the copy, although Alembic does not use it.
     connect = "sa.inspect(sa.create_engine(os.environ['DATABASE_URL'])).get_table_names()"
@@ -128,7 +130,8 @@ def test_another_command_needs_consent_and_is_guarded(sqlite, monkeypatch):
         code = f"import os, sqlite3; sqlite3.connect(os.environ['DATABASE_URL'], uri=True).executescript({sql!r})"
         return ("--store", "store", "--tool", "command", "--", sys.executable, "-c", code)
 
-    read, store = set(), Scratch.store
+    read = set()
+    store = Scratch.store
     monkeypatch.setattr(
         Scratch, "store", lambda self, reader, table: read.add(table.label) or store(self, reader, table)
     )

@@ -21,7 +21,8 @@ from tests.postgres.pgbox import POSTGRES_VERSION
 def pooled(project: Project, server: Postgres, tools: Path, settings: str) -> Iterator[Project]:
     with tempfile.TemporaryDirectory(dir=tools.parent) as name:
         folder = Path(name)
-        program, config = folder / "pgbouncer", folder / "pgbouncer.ini"
+        program = folder / "pgbouncer"
+        config = folder / "pgbouncer.ini"
         psql = f"/usr/lib/postgresql/{POSTGRES_VERSION}/bin/psql"
         program.write_text((tools / "psql").read_text().replace(psql, "/usr/sbin/pgbouncer"))
         program.chmod(0o700)

@@ -35,7 +35,9 @@ LARGE = """CREATE TABLE t (id integer, format integer);
 WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < 150) INSERT INTO t SELECT i, 1 FROM n;"""
 COUNTED = "id integer PRIMARY KEY AUTOINCREMENT"
 REBUILD = "CREATE TABLE n ({}); INSERT INTO n SELECT * FROM t; DROP TABLE t; ALTER TABLE n RENAME TO t;"
-ADD, NOTE, GOOSE = "ALTER TABLE t ADD c text;", "-- ALTER TABLE t DROP c;", "-- +goose Up\n"
+ADD = "ALTER TABLE t ADD c text;"
+NOTE = "-- ALTER TABLE t DROP c;"
+GOOSE = "-- +goose Up\n"
 
 
 @dataclass(frozen=True)

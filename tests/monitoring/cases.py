@@ -11,7 +11,8 @@ from dataclasses import dataclass, field
 
 from tests.monitoring.engine import Value
 
-NO, YES = Value(0), Value(1)
+NO = Value(0)
+YES = Value(1)
 PLACE = {"namespace": "prod", "cluster": "orders"}
 RESOURCE = {"kind": "Restore", "namespace": "prod", "name": "shop"}
 SCHEDULE = {**PLACE, "schedule": "nightly"}
@@ -73,7 +74,8 @@ def _not_archived(what: str, trouble: Mapping[str, Value | None], well: Mapping[
 
 _NO_STORE = condition("ArchivingWal", "False", "StoreUnavailable")
 _NO_WORD = condition("ArchivingWal", "Unknown", "NotStarted")
-_ALONE, _NO_POOLER = condition("SyncDegraded", "True", "Alone"), condition("PoolerAvailable", "False", "NoPod")
+_ALONE = condition("SyncDegraded", "True", "Alone")
+_NO_POOLER = condition("PoolerAvailable", "False", "NoPod")
 _TOO_FEW = condition("SyncDegraded", "True", "TooFewReplicas")
 _NO_STREAM = condition("ReplicasHealthy", "False", "NoStream")
 _NO_SOURCE = condition("FollowsSource", "False", "NoStream")

@@ -9,7 +9,8 @@ from dataclasses import dataclass, field
 from tests.monitoring.cases import condition
 
 Series = Mapping[str, float | str | None]
-MIB, DAY = 1 << 20, 86400
+MIB = 1 << 20
+DAY = 86400
 
 
 @dataclass(frozen=True)
@@ -30,7 +31,8 @@ def _above(alert, severity, at, metric, limit, context=None, silent=(), **option
     return DatabaseCase(alert, severity, at, firing, [{metric: limit}, *silent], **options)
 
 
-ESTABLISHED, NEW = {"matriarch_cluster_new": 0}, {"matriarch_cluster_new": 1}
+ESTABLISHED = {"matriarch_cluster_new": 0}
+NEW = {"matriarch_cluster_new": 1}
 RESTORING = {condition("Restoring", "True", "RestoreInProgress"): 1}
 HIBERNATING = {condition("Hibernated", "False", "Hibernating"): 1}
 HIBERNATED = {condition("Hibernated", "True", "Hibernated"): 1}
@@ -41,19 +43,27 @@ REPLICA_CLUSTER = {
 BACKING_UP = {"matriarch_backup_running": 1}
 VOLUME = {"matriarch_volume_size_bytes": 1000}
 
-_READY, _CREATED = "matriarch_cluster_instances_ready", "matriarch_cluster_creation_timestamp_seconds"
+_READY = "matriarch_cluster_instances_ready"
+_CREATED = "matriarch_cluster_creation_timestamp_seconds"
 _NO_BACKUP = condition("BackupHealthy", "False", "NoBackup")
-_FAILURES, _SESSIONS = 'matriarch_connection_failures_total{reason="authentication"}', "pg_stat_database_sessions"
-_ROLLBACKS, _COMMITS = "pg_stat_database_xact_rollback", "pg_stat_database_xact_commit"
-_READS, _HITS = "pg_stat_database_blks_read", "pg_stat_database_blks_hit"
-_FORCED, _TIMED = "pg_stat_checkpointer_num_requested_total", "pg_stat_checkpointer_num_timed_total"
-_FILLS_IN, _CONFLICTS = "matriarch_forecast_volume_full_seconds", "matriarch_writer_conflicts"
+_FAILURES = 'matriarch_connection_failures_total{reason="authentication"}'
+_SESSIONS = "pg_stat_database_sessions"
+_ROLLBACKS = "pg_stat_database_xact_rollback"
+_COMMITS = "pg_stat_database_xact_commit"
+_READS = "pg_stat_database_blks_read"
+_HITS = "pg_stat_database_blks_hit"
+_FORCED = "pg_stat_checkpointer_num_requested_total"
+_TIMED = "pg_stat_checkpointer_num_timed_total"
+_FILLS_IN = "matriarch_forecast_volume_full_seconds"
+_CONFLICTS = "matriarch_writer_conflicts"
 _FULL_IN = 'matriarch_forecast_limit_seconds{resource="disk"}'
 _IDLE = 'pg_stat_activity_max_tx_duration{state="idle in transaction"}'
 _XID, _MULTIXACT = (f"pg_database_wraparound_age_{age}_seconds" for age in ("datfrozenxid", "datminmxid"))
-_SIZE, _USED = "pg_database_size_bytes", "matriarch_volume_used_bytes"
+_SIZE = "pg_database_size_bytes"
+_USED = "matriarch_volume_used_bytes"
 _SLOT = 'pg_replication_slot_slot_is_active{slot_name="cdc",slot_type="logical"}'
-_EXPIRY, _WAL = "matriarch_certificate_expiry_timestamp_seconds", "matriarch_sqlite_wal_size_bytes"
+_EXPIRY = "matriarch_certificate_expiry_timestamp_seconds"
+_WAL = "matriarch_sqlite_wal_size_bytes"
 _CONNECTION_LIMITS = {
     "pg_settings_max_connections": 108,
     "pg_settings_superuser_reserved_connections": 4,

@@ -45,7 +45,8 @@ def scaled_rules(thresholds: Mapping[str, Mapping[int, int]]) -> list[Object]:
 def scrape_job(kubectl: Kubectl, file: str, namespace: str) -> Object:
     """Translate a PodMonitor as the Prometheus operator does, for the Pods that are in `namespace` now."""
     monitor = yaml.safe_load((FOLDER / file).read_text())
-    selector, (endpoint,) = monitor["spec"]["selector"], monitor["spec"]["podMetricsEndpoints"]
+    selector = monitor["spec"]["selector"]
+    (endpoint,) = monitor["spec"]["podMetricsEndpoints"]
     terms = [f"{key}={value}" for key, value in selector["matchLabels"].items()]
     terms += [
         f"{e['key']} {e['operator'].lower()} ({','.join(e['values'])})" for e in selector.get("matchExpressions", ())

@@ -123,10 +123,12 @@ def test_another_controller_that_takes_over_changes_nothing(engine: Engine, case
 def test_a_controller_that_is_gone_does_not_look_like_all_is_well(engine: Engine, case: Case) -> None:
     """The alert ends, for nobody knows any more; that is an alert of its own, which ends when the figures come back."""
     absent = next(c for c in CASES if c.alert == ABSENT)
-    after, until_told = _after(case), _after(absent)
+    after = _after(case)
+    until_told = _after(absent)
     phases = [(after + 5, case.trouble), (until_told + 5, _gone(case.trouble)), (after + 5, case.trouble)]
     active = line([(after + 5, Value(1)), (until_told + 5, None), (after + 5, Value(1))])
-    gone, back = after + 5, after + 5 + until_told + 5
+    gone = after + 5
+    back = after + 5 + until_told + 5
     engine.judge(
         case.name,
         [

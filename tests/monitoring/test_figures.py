@@ -105,7 +105,8 @@ async def exported(monkeypatch: pytest.MonkeyPatch) -> str:
         queue._failing[key] -= 901
         if well:
             queue.forget(key)
-    health, port = Health(queue, active=True), free_port("127.0.0.1")
+    health = Health(queue, active=True)
+    port = free_port("127.0.0.1")
     await health.serve(port)
     try:
         async with (

@@ -45,7 +45,8 @@ class Service:
         task = asyncio.current_task()
         assert task is not None
         self._work.add(task)
-        ends, pumps = [writer], []
+        ends = [writer]
+        pumps = []
         try:
             await asyncio.sleep(self.delay)
             if self.target is None:

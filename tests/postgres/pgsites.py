@@ -86,10 +86,12 @@ class StandIn:
     """The supervisor, the heartbeat and the routes of an instance; and its peers, those that run."""
 
     def __init__(self, member: Member, cluster: dict[str, Site]) -> None:
-        self.member, self.cluster = member, cluster
+        self.member = member
+        self.cluster = cluster
         self.view = HeartbeatView(sequence=0)
         self.routed: dict[str, Any] = {}
-        self.unavailable_at, self.is_unavailable = 0, False
+        self.unavailable_at = 0
+        self.is_unavailable = False
 
     async def send(self, state: HeartbeatState) -> None:
         # Nobody ends anybody here: whoever has a fence may go on.
@@ -149,7 +151,8 @@ class Site:
     def __init__(
         self, member: Member, api: Api, replica: ReplicaConfig, cluster: dict[str, Site] | None = None
     ) -> None:
-        self.member, self.api = member, api
+        self.member = member
+        self.api = api
         self.replica = replica
         self.archive: ArchiveSettings | None = None
         self.wal_hours = 0
@@ -160,7 +163,8 @@ class Site:
 
     async def start(self) -> None:
         """A new agent, as after its start in a pod."""
-        member, others = self.member, StandIn(self.member, self.cluster)
+        member = self.member
+        others = StandIn(self.member, self.cluster)
         member.server = member.new_agent()
         await member.server.datadir.recover_interrupted()
         env = Environment("c", "n", member.instance, member.address, "pod", "node", "claim")
@@ -276,7 +280,8 @@ async def two_sites(box: Box, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[
     monkeypatch.setattr(follow.Follower, "upstream", of_this_box)
     monkeypatch.setattr(follow, "_reachable", reachable)
     monkeypatch.setattr(designation, "REPLACE_AFTER", 4 * designation.SECOND)
-    one, two = await box.primary(), box.member(2)
+    one = await box.primary()
+    two = box.member(2)
     await one.sql("CREATE TABLE t (i int)")
     status = await one.server.queries.status()
     assert status is not None

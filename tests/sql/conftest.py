@@ -34,7 +34,8 @@ def sql_servers():
         for each in (folder, Path(extras)):
             each.chmod(0o755)
         programs = find_programs(Path(extras))
-        source, target = SqlServer(programs, folder / "source"), SqlServer(programs, folder / "target")
+        source = SqlServer(programs, folder / "source")
+        target = SqlServer(programs, folder / "target")
         (store := source.folder / "archive").mkdir()
         archiver = Archiver.create(folder / "archiver", StoreSpec(local=LocalStore(path=str(store))), source.data)
         socket = archiver.config.socket

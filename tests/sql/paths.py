@@ -92,7 +92,8 @@ def export(sample: Sample, source: SqlServer, target: SqlServer, folder: Path) -
 
 
 def undo(sample: Sample, source: SqlServer, target: SqlServer, folder: Path) -> None:
-    before, archive = source.contents(), back_up_files(source)
+    before = source.contents()
+    archive = back_up_files(source)
     mistake = sample.mistake or "".join(f"DELETE FROM {name};" for name in reversed(source.names("relkind = 'r'")))
     matriarch("undo", *archive, "--transaction", commit(source, mistake), "--apply")
     assert_same(source.contents(), before)

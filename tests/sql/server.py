@@ -55,7 +55,9 @@ ROWS = """SELECT coalesce(jsonb_agg(ROW(t.*)::text ORDER BY ROW(t.*)::text COLLA
 
 class SqlServer:
     def __init__(self, programs: Programs, folder: Path) -> None:
-        self.programs, self.folder, self.data = programs, folder, folder / "data"
+        self.programs = programs
+        self.folder = folder
+        self.data = folder / "data"
         self.port = free_port("127.0.0.1")
         self.route = "direct"  # or a mode of the proxy; only `url` uses it
         self._ports = {"direct": self.port}
@@ -69,7 +71,8 @@ class SqlServer:
         with (self.data / "postgresql.conf").open("a") as file:
             file.write(f"{_SETTINGS}port = {self.port}\n{settings}\n")
         with contextlib.ExitStack() as stack:
-            log, command = self.folder / "log", [self.programs.folder / "postgres", "-D", self.data]
+            log = self.folder / "log"
+            command = [self.programs.folder / "postgres", "-D", self.data]
             output = stack.enter_context(log.open("w"))
             process = subprocess.Popen(command, stderr=output, cwd="/", env=self._environment, **self.programs.account)
             stack.callback(process.wait, 60)

@@ -37,7 +37,8 @@ async def connect(source):
 
 
 async def test_the_catalog_is_read_during_a_migration(connect):
-    session, migration = await connect(), await connect()
+    session = await connect()
+    migration = await connect()
     await migration.execute("""
         CREATE EXTENSION citext; CREATE TABLE of_extension (); ALTER EXTENSION citext ADD TABLE of_extension;
         CREATE TEMP TABLE scratch ();
@@ -77,7 +78,8 @@ async def test_the_stored_hash_keeps_its_value_and_its_order_of_columns(connect)
     [("SQL_ASCII", "SQL_ASCII", "ff", "ff"), ("WIN1252", "WIN1252", "81", "81"), ("LATIN9", "WIN1252", "a4", "80")],
 )
 async def test_a_copy_keeps_the_text_in_any_encoding(connect, old, new, sent, stored):
-    reader, writer = await connect(old), await connect(new)
+    reader = await connect(old)
+    writer = await connect(new)
     await reader.execute(rf"CREATE TABLE t AS SELECT E'\x{sent}' AS v")
     await writer.execute("CREATE TABLE t (v text)")
     for binary in (False, True):
@@ -87,7 +89,8 @@ async def test_a_copy_keeps_the_text_in_any_encoding(connect, old, new, sent, st
 
 @pytest.mark.parametrize("value", ["1 / (50000 - g)", "nullif(g, 50000)"], ids=["source", "target"])
 async def test_an_error_on_either_side_ends_the_copy_without_rows(connect, value):
-    reader, writer = await connect(), await connect()
+    reader = await connect()
+    writer = await connect()
     await writer.execute("CREATE TABLE t (v int NOT NULL)")
     query = f"SELECT {value} FROM (SELECT generate_series(1, 500000) g) numbers"
     async with asyncio.timeout(30):
@@ -122,7 +125,8 @@ async def test_revoked_grants_can_be_put_back(connect, source):
         ALTER DEFAULT PRIVILEGES REVOKE EXECUTE ON FUNCTIONS FROM PUBLIC;
         ALTER DEFAULT PRIVILEGES IN SCHEMA public GRANT USAGE ON SEQUENCES TO pg_monitor
     """)
-    session, before = await connect(), source.contents()
+    session = await connect()
+    before = source.contents()
     granted = await grants.read_grants(session, grants.ON_RELATIONS, USER_RELATION)
     defaults = await grants.read_default_grants(session)
 
@@ -136,7 +140,8 @@ async def test_revoked_grants_can_be_put_back(connect, source):
 
 async def test_roles_and_settings_reach_another_server(connect, target):
     target.create_database()
-    old, new = await connect(user="postgres"), await connect(user="postgres", server=target)
+    old = await connect(user="postgres")
+    new = await connect(user="postgres", server=target)
     await old.execute("""
         CREATE ROLE "A b" LOGIN NOINHERIT PASSWORD 'x' VALID UNTIL 'infinity' CONNECTION LIMIT 3 ADMIN app;
         GRANT pg_monitor TO "A b" WITH SET FALSE; COMMENT ON ROLE "A b" IS 'it''s';

@@ -21,7 +21,8 @@ def test_restore_and_expire_keep_to_the_right_database(source, tmp_path, monkeyp
     with pytest.raises(CommandError):
         matriarch("restore", "--yes")
     matriarch("backup", "--url", source.url("postgres"), "--method", "physical", "--pgdata", source.data)
-    older, _ = matriarch("backup"), matriarch("backup")
+    older = matriarch("backup")
+    _ = matriarch("backup")
     source.sql("DELETE FROM note")
     with pytest.raises(CommandError, match="--yes"):
         matriarch("restore")

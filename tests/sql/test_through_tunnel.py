@@ -63,7 +63,8 @@ def secret(name: str, data: dict[str, str]):
 @pytest.fixture(scope="module")
 def instance(sql_servers):
     """Yield the server's port and the cluster's Secrets."""
-    server, now = SqlServer(sql_servers[0].programs, sql_servers[0].folder.with_name("tls")), datetime.now(UTC)
+    server = SqlServer(sql_servers[0].programs, sql_servers[0].folder.with_name("tls"))
+    now = datetime.now(UTC)
     ca = pki.create_ca("orders", "default", now)
     hosts = secrets.hosts(SimpleNamespace(name="orders", namespace="default"), "orders-1")
     pair = pki.issue(ca, "orders-1", hosts, now, server=True)

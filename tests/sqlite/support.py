@@ -64,8 +64,10 @@ class Project:
     """A developer's folder with `dev.db`, a key file and a local store."""
 
     def __init__(self, folder: Path) -> None:
-        self.folder, self.database = folder, folder / "dev.db"
-        self.key_file, self.temporary = folder / "key", folder / "tmp"
+        self.folder = folder
+        self.database = folder / "dev.db"
+        self.key_file = folder / "key"
+        self.temporary = folder / "tmp"
         self.key_file.write_text(secrets.token_hex(32))
         self.key = Kek.read(self.key_file)
         self.temporary.mkdir()

@@ -181,7 +181,9 @@ def test_chunks_that_were_compressed_apart_are_one_plain_gzip_file(project: Proj
 def test_interrupted_compression_leaves_no_object_and_no_thread(
     project: Project, monkeypatch: pytest.MonkeyPatch, error: type[Exception]
 ) -> None:
-    stop, calls, deflate = StopFlag(), itertools.count(), pipeline._deflate_blocks
+    stop = StopFlag()
+    calls = itertools.count()
+    deflate = pipeline._deflate_blocks
 
     def interrupt_second_chunk(chunk: bytes) -> bytes:
         if next(calls) == 1:
@@ -231,7 +233,8 @@ def test_restored_recreated_and_moved_database_continues(project: Project) -> No
 
 
 def test_another_database_needs_another_store(project: Project) -> None:
-    twin, stranger = project.folder / "test.db", project.folder / "blog.db"
+    twin = project.folder / "test.db"
+    stranger = project.folder / "blog.db"
     for path, script in ((project.database, NOTES), (twin, NOTES), (stranger, "CREATE TABLE post (a)")):
         execute(path, script)
     project.backup()

@@ -98,7 +98,9 @@ def test_backup_move_and_inspect_agree(project, schema, damage):
 
 @pytest.mark.parametrize("damage", [None, lose_rows, zero_page, truncate])
 def test_the_commands_and_serve_agree(project, damage):
-    path, url, store = project.database, f"file:{project.database}", project.store.address
+    path = project.database
+    url = f"file:{project.database}"
+    store = project.store.address
     create(path, SCHEMAS["collation of another table"])
     if damage:
         damage_file(path, damage)

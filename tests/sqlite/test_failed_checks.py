@@ -17,7 +17,8 @@ def doctor(project: Project) -> str:
 
 def test_damage_counts_until_the_repaired_backup_is_read(project: Project) -> None:
     execute(project.database, NOTES)
-    good, bad = project.backup(), project.backup()
+    good = project.backup()
+    bad = project.backup()
     file = project.folder / "store" / bad.body.object.path
     flip(file)
     assert doctor(project) == "pass"

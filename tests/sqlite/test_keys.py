@@ -11,12 +11,15 @@ import pytest
 from tests.postgres.backup.commands import decrypt
 from tests.postgres.backup.logical.passphrase_command import matriarch
 
-KEY, PASSPHRASE = "ab" * 32, "passphrase:purple kettle\u00a0café orbit seven"
+KEY = "ab" * 32
+PASSPHRASE = "passphrase:purple kettle\u00a0café orbit seven"
 
 
 @pytest.mark.parametrize(("old", "new"), [(KEY, PASSPHRASE), (PASSPHRASE, KEY)], ids=["to", "from"])
 def test_rotation_to_and_from_a_passphrase(old: str, new: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    database, store, bundle = tmp_path / "dev.db", tmp_path / "store", tmp_path / "bundle"
+    database = tmp_path / "dev.db"
+    store = tmp_path / "store"
+    bundle = tmp_path / "bundle"
     store.mkdir()
     with closing(sqlite3.connect(database)) as connection:
         connection.executescript("PRAGMA journal_mode = WAL; CREATE TABLE t (v); INSERT INTO t VALUES ('kept');")

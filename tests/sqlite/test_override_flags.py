@@ -17,7 +17,8 @@ URL = "file:./dev.db"
 def test_a_user_with_a_key_must_allow_an_unencrypted_backup(project: Project, command: tuple[str, ...]) -> None:
     execute(project.database, NOTES)
     assert project.run("backup", "--url", URL, "--unencrypted", key=False).returncode == 0
-    refused, copy = project.run(*command), project.folder / "copy.db"
+    refused = project.run(*command)
+    copy = project.folder / "copy.db"
     assert refused.returncode != 0
     assert "not encrypted" in refused.stderr
     assert not copy.exists()
@@ -46,7 +47,8 @@ def test_retire_changes_nothing_and_fails_while_a_backup_needs_the_old_key(proje
     project.backup()
     new_key = project.folder / "new-key"
     new_key.write_text(secrets.token_hex(32))
-    rotate, before = ("keys", "rotate", "--new-key", str(new_key)), stored()
+    rotate = ("keys", "rotate", "--new-key", str(new_key))
+    before = stored()
     early = project.run(*rotate, "--retire", "-o", "json")
     assert (early.returncode, len(json.loads(early.stdout)["notOpened"])) == (Exit.DEGRADED, 1)
     assert stored() == before

@@ -34,7 +34,8 @@ def checked_pages(path):
 
 @pytest.mark.parametrize("seed", range(12))
 def test_an_intact_file_is_accepted_and_a_truncated_one_only_if_nothing_is_lost(tmp_path, seed):
-    rng, path = random.Random(seed), tmp_path / "app.db"
+    rng = random.Random(seed)
+    path = tmp_path / "app.db"
     with closing(apsw.Connection(str(path))) as application:
         application.pragma("page_size", rng.choice([512, 4096, 65536]))
         application.pragma("auto_vacuum", rng.randrange(3))

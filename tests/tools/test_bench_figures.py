@@ -57,7 +57,8 @@ def test_a_torn_last_line_is_left_out() -> None:
 
 
 def test_ids_of_runs_and_clients_never_meet() -> None:
-    run, following = Run(1_752_000_000), Run(1_752_000_001)
+    run = Run(1_752_000_000)
+    following = Run(1_752_000_001)
     low, high = run.bounds
     ids = {run.id(client, attempt) for client in range(8) for attempt in (1, 2, 2**28 - 1)}
     assert len(ids) == 24

@@ -67,7 +67,9 @@ def test_where_there_is_no_apt_it_is_said(tmp_path: Path, monkeypatch: pytest.Mo
 
 @pytest.mark.skipif(not shutil.which("apt-get"), reason="needs apt")
 def test_an_unsigned_archive_is_refused(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    archive, made, tree = tmp_path / "archive", tmp_path / "made", tmp_path / "tree"
+    archive = tmp_path / "archive"
+    made = tmp_path / "made"
+    tree = tmp_path / "tree"
     architecture = run("dpkg", "--print-architecture").strip()
     index = archive / f"dists/other/main/binary-{architecture}/Packages"
     for folder in (index.parent, made, tree / "DEBIAN", tree / "usr/bin"):

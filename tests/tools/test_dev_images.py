@@ -91,7 +91,8 @@ def test_a_copy_holds_nothing_but_what_the_image_may_have(copy: images.Recipe) -
     assert {p.name for p in copy.root.iterdir()} == {"images", "requirements", "operator"}
 
 
-MAIN, SECURITY = "http://archive.example.org/debian", "http://archive.example.org/debian-security"
+MAIN = "http://archive.example.org/debian"
+SECURITY = "http://archive.example.org/debian-security"
 KEYRING = "/usr/share/keyrings/debian-archive-keyring.gpg"
 VENDOR = "https://download.example.com/tool/debian"
 

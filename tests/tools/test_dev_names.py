@@ -79,7 +79,8 @@ def test_a_bad_name_is_refused(name: str) -> None:
 
 def test_a_cluster_keeps_its_index_until_it_is_released(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(names, "RUN", tmp_path)
-    first, second = names.allocate("a", 3), names.allocate("b", 1)
+    first = names.allocate("a", 3)
+    second = names.allocate("b", 1)
     assert (first.index, second.index) == (0, 1)
     assert names.allocate("b", 2).index == 1
     names.release("a")

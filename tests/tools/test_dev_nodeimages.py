@@ -57,7 +57,8 @@ def test_every_blob_is_what_its_name_says_and_the_index_leads_to_all(tmp_path: P
 
 def test_layers_that_are_there_are_left_out_and_still_named(tmp_path: Path) -> None:
     (image,) = nodeimages.unpack(_archive(tmp_path / "a.tar", [b"base", b"code"]))
-    whole, thin = _written(image, set()), _written(image, {_sha(b"base")})
+    whole = _written(image, set())
+    thin = _written(image, {_sha(b"base")})
     assert set(whole) - set(thin) == {f"blobs/sha256/{hashlib.sha256(b'base').hexdigest()}"}
     assert whole["index.json"] == thin["index.json"]
 

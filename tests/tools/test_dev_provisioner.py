@@ -74,7 +74,8 @@ def test_work(claims: list[Object], volumes: list[Object], expected: tuple[list[
 
 
 def test_other_classes_and_dying_claims_are_left_alone() -> None:
-    other, dying = _claim("1"), _claim("2")
+    other = _claim("1")
+    dying = _claim("2")
     other["spec"]["storageClassName"] = "fast"
     dying["metadata"]["deletionTimestamp"] = "2026-01-01T00:00:00Z"
     volume = _volume("3", phase="Released")

@@ -41,7 +41,8 @@ def cluster(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Cluster
 
 
 def test_a_state_comes_back(cluster: Cluster) -> None:
-    processes, data = Processes(cluster.folder), cluster.folder / "etcd" / "member"
+    processes = Processes(cluster.folder)
+    data = cluster.folder / "etcd" / "member"
     (data / "db").write_text("before")
     snapshot.take(cluster)
     (data / "db").write_text("after")

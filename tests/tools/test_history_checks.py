@@ -39,7 +39,8 @@ def judge(ops: list[Op], final: dict[str, list[int]], *, serializable: bool = Tr
 
 
 def serial_sets(rng: random.Random) -> tuple[list[Op], list[int]]:
-    ops, there = [], []
+    ops = []
+    there = []
     for number in range(1, rng.randint(2, 40)):
         how = rng.choice(OUTCOMES)
         if how == "ok" or (how == "info" and rng.random() < 0.5):
@@ -51,10 +52,14 @@ def serial_sets(rng: random.Random) -> tuple[list[Op], list[int]]:
 
 def serial_registers(rng: random.Random) -> list[Op]:
     """One writer and several readers of one register; everything takes effect at one instant within its span."""
-    ops, value, now, written = [], 0, 1000, 0
+    ops = []
+    value = 0
+    now = 1000
+    written = 0
     for number in range(1, 60):
         now += rng.randint(1, 20)
-        before, after = rng.randint(1, 15), rng.randint(1, 15)
+        before = rng.randint(1, 15)
+        after = rng.randint(1, 15)
         if rng.random() < 0.4:
             written += 1
             how = rng.choice(OUTCOMES)
@@ -75,7 +80,8 @@ def snapshots(rng: random.Random, *, serial: bool) -> tuple[list[Op], dict[str, 
     """Transactions under snapshot isolation, first committer wins; `serial`: each takes effect at one instant."""
     lists: dict[str, list[int]] = {}
     changed: dict[str, int] = {}
-    ops, now = [], 1000
+    ops = []
+    now = 1000
     waiting: list[tuple[int, int, int, list[list[Any]], Outcome]] = []
     element = 0
 
@@ -251,7 +257,8 @@ def test_what_was_read_once_does_not_go_away() -> None:
 
 def transfers(rng: random.Random) -> tuple[list[Op], bank.Final]:
     balances = dict.fromkeys(range(bank.ACCOUNTS), bank.START)
-    ops, ledger = [], []
+    ops = []
+    ledger = []
     for number in range(1, 40):
         source, target = rng.sample(range(bank.ACCOUNTS), 2)
         how = rng.choice(OUTCOMES)

@@ -26,7 +26,8 @@ TAKE = replace(LINE, event="take", epoch=4, holder="c-3")
 def test_the_candidate_is_killed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, step: str) -> None:
     killed: list[int] = []
     monkeypatch.setattr(coordinator, "send", lambda found, _: killed.extend(p.pid for p in found))
-    logs, agents = {}, []
+    logs = {}
+    agents = []
     for pid, name in enumerate(("b", "c")):
         logs[name] = tmp_path / "node1" / "podlogs" / f"history_{name}_uid-{name}" / "postgres" / "0.log"
         logs[name].parent.mkdir(parents=True)

@@ -58,7 +58,8 @@ def laptop(tmp_path: Path) -> Laptop:
 
 def test_packages_change_only_the_postgresql_images(laptop: Laptop) -> None:
     every = ("names", "postgres", "postgres-18", "operator")
-    plain, extended = laptop.names(*every), laptop.names(*every, MATRIARCH_PACKAGES="bb aa")
+    plain = laptop.names(*every)
+    extended = laptop.names(*every, MATRIARCH_PACKAGES="bb aa")
     assert [kind for kind in plain if plain[kind] != extended[kind]] == ["postgres", "postgres-18"]
     assert laptop.names("build", "postgres", "--packages", "aa bb aa") == {"postgres": extended["postgres"]}
     assert ["PACKAGES=aa bb " in call and REGISTRY_BASE in call for call in laptop.calls("build")] == [True, True]
@@ -73,7 +74,8 @@ def test_the_image_for_18_takes_its_own_packages_and_any_platform(laptop: Laptop
 
 
 def test_pgdg_builds_18_from_the_containerfile_that_compiles_no_server(laptop: Laptop) -> None:
-    debian, pgdg = laptop.names("names", "all"), laptop.names("names", "all", MATRIARCH_PACKAGE_SOURCE="pgdg")
+    debian = laptop.names("names", "all")
+    pgdg = laptop.names("names", "all", MATRIARCH_PACKAGE_SOURCE="pgdg")
     assert [kind for kind in debian if debian[kind] != pgdg[kind]] == ["postgres", "postgres-18"]
     laptop.names("build", "postgres-18", "--package-source=pgdg", "--packages=aa postgresql-18-age=1.9.0")
     expected = ("PACKAGE_SOURCE=pgdg", "MAJOR=18", "PACKAGES=aa postgresql-18-age=1.9.0", "postgres/Containerfile")

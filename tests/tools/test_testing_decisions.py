@@ -184,7 +184,9 @@ def test_ci_starts_only_what_fits_the_time_that_is_really_left() -> None:
 
 
 def test_recent_changes_of_a_full_a_shallow_and_a_missing_history(tmp_path: Path) -> None:
-    full, shallow, none = tmp_path / "full", tmp_path / "shallow", tmp_path / "none"
+    full = tmp_path / "full"
+    shallow = tmp_path / "shallow"
+    none = tmp_path / "none"
     run("git", "init", full)
     for hour, name in ((0, "first"), (1, "old"), (20, "a"), (21, "b"), (22, "b")):
         (full / name).write_text(str(hour))

@@ -76,9 +76,11 @@ class Servers:
     engine: Engine
 
     def __init__(self, rootfs: Path, template: Path) -> None:
-        self.rootfs, self.template = rootfs, template
+        self.rootfs = rootfs
+        self.template = template
         self.ca = pgbox.Authority()
-        self.superuser_password, self.owner_password = "super'secret", "secret"
+        self.superuser_password = "super'secret"
+        self.owner_password = "secret"
         self.journal = MemoryJournal()
         self.primaries: dict[str, pgbox.Member] = {}
         self.standbys: dict[str, pgbox.Member] = {}
@@ -99,7 +101,8 @@ class Servers:
 
     async def add(self, name: str, *, standby: bool = False, **settings: Any) -> pgbox.Member:
         """Start an empty member and append it to the topology. `settings` are fields of ServerSettings."""
-        role, box = ROLES[name[0]], self.new_box()
+        role = ROLES[name[0]]
+        box = self.new_box()
         parameters = {"shared_buffers": "16MB", **self.engine.parameters(role), **settings.pop("parameters", {})}
         primary = await box.primary(parameters=parameters, superuser_access=True, **settings)
         await primary.sql(f"ALTER ROLE postgres PASSWORD {literal(self.superuser_password)}")

@@ -47,7 +47,8 @@ async def test_a_sharded_cluster_refuses_a_dump_and_exports_all_rows(servers, tm
     await servers.start("fdw", "co", "s1", "s2", tables=TABLES, buckets=4)
     await servers.settle()
     await fdw.migrate(servers, SCHEMA)
-    source, target = servers.url("co"), await ordinary_database(servers, SCHEMA)
+    source = servers.url("co")
+    target = await ordinary_database(servers, SCHEMA)
     superuser = servers.url("co", "postgres", servers.superuser_password)
     await write(source)
     for url in (source, superuser):
@@ -89,7 +90,8 @@ async def test_writers_must_all_be_named_and_equal(servers):
     await servers.start("pglogical", "w1", "w2")
     await servers.settle()
     await deploy_to_members(servers, SCHEMA)
-    writers, target = [servers.url("w1"), servers.url("w2")], await ordinary_database(servers, SCHEMA)
+    writers = [servers.url("w1"), servers.url("w2")]
+    target = await ordinary_database(servers, SCHEMA)
     await write(writers[0], 2)
     await write(writers[1], 10)
     async with asyncio.timeout(30):

@@ -81,7 +81,8 @@ def released(ground: cluster.Ground, release_sources: Path) -> Version:
 @pytest.fixture
 def namespace(ground: cluster.Ground, release: Release, request: pytest.FixtureRequest) -> Iterator[str]:
     """A namespace for restricted Pods. After a failure its objects and logs are written below `ARTIFACTS`."""
-    kubectl, failures = Kubectl(ground.kubeconfig), request.session.testsfailed
+    kubectl = Kubectl(ground.kubeconfig)
+    failures = request.session.testsfailed
     name = own_namespace(
         kubectl, "matriarch-upgrade", empty=True, **{"pod-security.kubernetes.io/enforce": "restricted"}
     )

@@ -97,7 +97,8 @@ def test_upgrade_under_write_load(
 
 def create_cluster(ground: Ground, namespace: str, overrides: Object) -> Cluster:
     """Create three instances with a pooler, an S3 store and WAL archiving."""
-    kubectl, server = Kubectl(ground.kubeconfig), ground.s3()
+    kubectl = Kubectl(ground.kubeconfig)
+    server = ground.s3()
     server.make_bucket(BUCKET)
     keys = {"ACCESS_KEY_ID": server.access_key, "SECRET_ACCESS_KEY": server.secret_key}
     secret = {"apiVersion": "v1", "kind": "Secret", "metadata": {"name": "s3"}, "stringData": keys}

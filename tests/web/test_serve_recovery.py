@@ -93,7 +93,8 @@ async def test_the_body_shows_a_failure(database):
 
 @pytest.mark.parametrize(("waits", "prefer"), [(True, "respond-async"), (True, "wait=1"), (False, "")])
 async def test_an_answer_before_the_end_and_a_client_that_leaves(waits, prefer, monkeypatch):
-    release, key = asyncio.Event(), {"Idempotency-Key": "once"}
+    release = asyncio.Event()
+    key = {"Idempotency-Key": "once"}
     delay(monkeypatch, "restore", release.wait)
     async with serve(store="backups", waits=waits) as (client, _, _):
         await back_up(client)
@@ -119,7 +120,8 @@ async def test_an_unreachable_bucket_is_unhealthy_and_the_directory_still_works(
 async def test_a_failed_store_is_retried_and_each_run_is_reported(tmp_path, monkeypatch):
     monkeypatch.setenv("BACKUP_STORE", "backups,unmounted")
     monkeypatch.setattr(schedule, "FIRST_RETRY", timedelta(seconds=1))
-    reports, receiver = asyncio.Queue(), web.Application()
+    reports = asyncio.Queue()
+    receiver = web.Application()
 
     async def receive(request):
         (tmp_path / "unmounted").mkdir(exist_ok=True)

@@ -96,7 +96,8 @@ def test_a_missed_run_is_made_up_and_only_scheduled_backups_expire(
     tmp_path: Path, database: Path, monkeypatch: pytest.MonkeyPatch, options: tuple[str, ...]
 ) -> None:
     (tmp_path / "backups").mkdir()
-    store, key = LocalDirectory(LocalStore(path=str(tmp_path / "backups"))), Kek.parse(KEY.encode(), origin="test")
+    store = LocalDirectory(LocalStore(path=str(tmp_path / "backups")))
+    key = Kek.parse(KEY.encode(), origin="test")
 
     def old_backup(days: int, schedule: str | None) -> None:
         stamp = names.timestamp(datetime.now(UTC) - timedelta(days=days))

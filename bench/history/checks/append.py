@@ -187,7 +187,8 @@ def _cycles(
     for rule, graph in (("G0", ww), ("G1c", union(ww, wr)), ("G1c-realtime", union(ww, wr, rt))):
         for group in components(graph):
             report(rule, path(within(graph, group), group[0], group[0]) or group)
-    base, whole = union(ww, wr, rt), union(ww, wr, rw, rt)
+    base = union(ww, wr, rt)
+    whole = union(ww, wr, rw, rt)
     for group in components(whole):
         inside = within(base, group)
         for reader in group:

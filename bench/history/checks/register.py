@@ -40,11 +40,16 @@ def _one(register: int, ops: Sequence[Op], allowed: Sequence[Span], behind: int)
     shown = _Highest((op.ended, op.value[1]) for op in reads if op.ended is not None)
     refused = {op.value[1] for op in writes if op.outcome == "fail"}
     late = _Late(writes, reads)
-    violations, tolerated, stale = [], 0, 0
+    violations = []
+    tolerated = 0
+    stale = 0
     for op in reads:
-        value, ended = op.value[1], op.ended or op.invoked
+        value = op.value[1]
+        ended = op.ended or op.invoked
         as_of = op.invoked - behind
-        floor, seen, ceiling = acknowledged.before(as_of), shown.before(as_of), begun.before(ended)
+        floor = acknowledged.before(as_of)
+        seen = shown.before(as_of)
+        ceiling = begun.before(ended)
         problem = None
         if value > ceiling or value in refused:
             problem = ("from-nowhere", f"{value} was not written by then, or refused")
@@ -69,7 +74,8 @@ class _Late:
         self._unknown = {op.value[1] for op in writes if op.outcome == "info"}
         self._shown: dict[int, int] = {}  # value → end of the first read of it
         for op in reads:
-            value, ended = op.value[1], op.ended or op.invoked
+            value = op.value[1]
+            ended = op.ended or op.invoked
             self._shown[value] = min(ended, self._shown.get(value, ended))
         self._newer = [op for op in (*writes, *reads) if op.ok and op.ended is not None]
 

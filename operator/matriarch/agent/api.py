@@ -56,7 +56,10 @@ class Api:
     ) -> None:
         self._instance = instance
         self._tls = tls
-        self._elect, self._won, self._switchover, self._restart = elect, won, switchover, restart
+        self._elect = elect
+        self._won = won
+        self._switchover = switchover
+        self._restart = restart
         self._summaries = SummarizerLag(instance.server.queries.summarizer_lag)
         self._runner: web.AppRunner | None = None
         self._probes: Probes | None = None
@@ -168,7 +171,8 @@ class Api:
         return {"slot": slot_name(member.instance)}
 
     async def upstream(self, _: web.Request, body: dict[str, Any]) -> dict[str, Any]:
-        name, frozen = str(body["instance"]), bool(body.get("frozen"))
+        name = str(body["instance"])
+        frozen = bool(body.get("frozen"))
         return await upstream.report_upstream(
             self._instance, name, frozen=frozen, address=str(body.get("address") or "")
         )

@@ -49,7 +49,8 @@ async def primary_blocker(instance: Instance) -> str:
 async def _rebuild(instance: Instance) -> None:
     from matriarch.sql.reindex import collations
 
-    state, events = instance.collations, EventReporter(instance)
+    state = instance.collations
+    events = EventReporter(instance)
     announced = False
 
     async def before_index(index: str) -> None:
@@ -94,7 +95,8 @@ async def guard_standby(instance: Instance, gate: GateMode) -> GateMode:
 
 def guard_standby_start(instance: Instance, gate: GateMode) -> GateMode:
     """Return the gate for a standby that is about to start, whose data has not been checked."""
-    instance.collations.indexes, instance.collations.check_at = "unknown", 0
+    instance.collations.indexes = "unknown"
+    instance.collations.check_at = 0
     return "refuses" if gate == "open" else gate
 
 

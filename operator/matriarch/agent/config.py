@@ -223,7 +223,8 @@ class ClusterConfig:
     def parse(cls, doc: Mapping[str, Any]) -> ClusterConfig:
         """Parse the configuration. Raises ValueError if a required field is missing or has the wrong type."""
         try:
-            sync, monitoring = doc["sync"], doc.get("monitoring") or {}
+            sync = doc["sync"]
+            monitoring = doc.get("monitoring") or {}
             return cls(
                 generation=int(doc["generation"]),
                 instances=tuple(map(str, doc["instances"])),

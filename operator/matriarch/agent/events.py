@@ -29,7 +29,8 @@ class EventReporter:
             await self._recorder.record(about, reason, message, kind="Warning")
 
     def _involved_object(self) -> Object | None:
-        config, env = self._instance.config, self._instance.env
+        config = self._instance.config
+        env = self._instance.env
         if config is None or not config.uid:
             return None
         metadata = {"name": env.cluster, "namespace": env.namespace, "uid": config.uid}

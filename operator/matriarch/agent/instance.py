@@ -230,7 +230,8 @@ class Instance:
 
     def leader_liveness(self) -> LeaderLiveness:
         """Return this member's view of whether the Lease holder is alive."""
-        lease, view = self.lease, self.view
+        lease = self.lease
+        view = self.view
         assert lease is not None
         holder = lease.holder
         peer = self.peer(holder.instance) if holder is not None else None
@@ -334,7 +335,8 @@ class Instance:
 
     async def sync_heartbeat(self) -> int:
         """Send the current state to the heartbeat process, and return the sequence number to wait for."""
-        lease, me = self.lease, self.me
+        lease = self.lease
+        me = self.me
         if me is None or lease is None:
             return self._sequence + 1  # not a member yet: no heartbeats, no replies and no state to be in force
         known = self.leases.fresh and (self.postgres.status is not None or self.yields_leadership)

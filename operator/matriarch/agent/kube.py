@@ -23,7 +23,8 @@ class AdaptiveKube(Kube):
         return ApiLatency()
 
     async def _call(self, method: str, path: str, *, timeout: float | None, **request: Any) -> Object:
-        sent, limit = boottime(), (timeout or self._timeout) + self.latency.allowance / SECOND
+        sent = boottime()
+        limit = (timeout or self._timeout) + self.latency.allowance / SECOND
         response = await super()._call(method, path, timeout=limit, **request)
         self.latency.recent.append(boottime() - sent)
         return response

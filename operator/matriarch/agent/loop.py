@@ -95,10 +95,8 @@ class Loop:
     async def _run_step(self) -> float:
         instance = self._instance
         if instance.config is None:
-            instance.report.state, instance.report.reason = (
-                "starting",
-                "the cluster configuration has not been read yet",
-            )
+            instance.report.state = "starting"
+            instance.report.reason = "the cluster configuration has not been read yet"
             return 0.5
         if instance.postgres.stopping:
             return 0.02
@@ -193,8 +191,10 @@ class Loop:
 
         The check also covers a standby, because a restored snapshot may predate this instance's promotion.
         """
-        instance, lease = self._instance, self._instance.lease
-        found, role_now = "", instance.server_role
+        instance = self._instance
+        lease = self._instance.lease
+        found = ""
+        role_now = instance.server_role
         is_idle = role_now in ("stopped", "standby") and data in ("primary", "standby")
         if lease is not None and instance.is_holder and stale_volume.check_applies(lease) and is_idle:
             control = self._control if role_now == "stopped" else await instance.server.datadir.control_data()
@@ -229,7 +229,8 @@ class Loop:
         if control is None:
             return "none"
         instance.postgres.system_identifier = control.system_identifier
-        self._timeline, self._control = max(control.timeline, control.minimum_recovery_timeline), control
+        self._timeline = max(control.timeline, control.minimum_recovery_timeline)
+        self._control = control
         return await instance.server.datadir.kind()
 
     # --- creating a cluster or a member -------------------------------------------------------------------------
@@ -248,7 +249,8 @@ class Loop:
 
     async def _record_bootstrap(self) -> float:
         instance = self._instance
-        me, identifier = instance.me, instance.postgres.system_identifier
+        me = instance.me
+        identifier = instance.postgres.system_identifier
         assert me is not None
         line = await instance.server.datadir.history()
         heard = [instance.election.promised, instance.promise_heard]
@@ -281,7 +283,8 @@ class Loop:
         assert lease.filling is not None
         async with instance.control:
             made = instance.files.renew_incarnation(instance.env.claim_uid)
-            instance.me, instance.standby.following = Member(instance.env.instance, made.id), None
+            instance.me = Member(instance.env.instance, made.id)
+            instance.standby.following = None
             await instance.server.restored.swap_in(lease.filling.restore)
         log.warning("switched to the data of Restore %s; the previous data directory is kept", lease.filling.restore)
         return 0.0
@@ -315,8 +318,10 @@ class Loop:
         if (pause := await self._follower.repair.examine(None)) is not None:
             return pause
         async with instance.control:
-            instance.server_role, instance.postgres.started_as_primary = "starting", False
-            instance.report.state, instance.report.reason = "starting", ""
+            instance.server_role = "starting"
+            instance.postgres.started_as_primary = False
+            instance.report.state = "starting"
+            instance.report.reason = ""
             source = lease.mode == "follow" and instance.is_holder
             upstream = self._source.first_upstream() if source else self._follower.first_upstream(lease)
             line = lease.lineage if lease.promoting is None else ()

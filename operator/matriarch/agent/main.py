@@ -179,7 +179,9 @@ class Agent:
 
     async def _candidacy(self) -> None:
         """Check for a failed primary on each heartbeat view and when one is overdue, and run an election if needed."""
-        instance, failures, wait = self.instance, 0, TICK_INTERVAL
+        instance = self.instance
+        failures = 0
+        wait = TICK_INTERVAL
         node = heartbeat_loss.NodeProbe(instance)
         while True:
             await instance.heartbeat.next_view(wait)
@@ -193,10 +195,8 @@ class Agent:
             ):
                 instance.wake_loop()  # a voter missed a heartbeat, so its stream may have ended
             if instance.terminating or not answer.yes:
-                instance.election.refusal, instance.election.requested_candidate = (
-                    candidate.refusal(instance, answer),
-                    None,
-                )
+                instance.election.refusal = candidate.refusal(instance, answer)
+                instance.election.requested_candidate = None
                 failures = 0
                 if not instance.election.refusal:  # heartbeats from the primary are arriving
                     instance.report.warnings.pop("heartbeats", None)
@@ -217,10 +217,12 @@ class Agent:
                 pause = 0.3
             except candidate.ElectionDeferred as e:
                 log.info("election deferred: %s", e)
-                instance.election.refusal, pause = str(e), e.wait
+                instance.election.refusal = str(e)
+                pause = e.wait
             except (Unavailable, MatriarchError) as e:
                 log.info("election aborted: %s", e)
-                instance.election.refusal, pause = str(e), 0.2
+                instance.election.refusal = str(e)
+                pause = 0.2
             failures += 1
             pause = min(max(pause, 0.02) + 0.02 * failures, 2.0)
             await asyncio.sleep(min(pause, 0.4))  # ignore election requests at first, to avoid two rival candidates

@@ -37,7 +37,8 @@ class BackgroundFileWriter:
     """
 
     def __init__(self, what: str, write: Callable[[dict[str, Any]], None]) -> None:
-        self._what, self._write = what, write
+        self._what = what
+        self._write = write
         self._wanted: dict[str, Any] | None = None
         self._changed = threading.Condition()
         self._thread: threading.Thread | None = None

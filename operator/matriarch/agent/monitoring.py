@@ -73,7 +73,8 @@ class MonitorProcess:
         is_writable = instance.is_holder and instance.server_role == "primary" and instance.gate.state == "open"
         if not is_writable or instance.config is None or time.monotonic() < self._next_grant:
             return
-        sessions, postmaster = instance.server.handle.sessions, instance.server.postmaster()
+        sessions = instance.server.handle.sessions
+        postmaster = instance.server.postmaster()
         try:
             if postmaster != self._prepared_postmaster:
                 await create_monitor_roles(sessions)
@@ -81,12 +82,14 @@ class MonitorProcess:
             await grant_monitor_privileges(sessions, instance.config.owner)
         except Unavailable as error:
             log.warning("monitoring may be incomplete: %s", error)
-            self._prepared_postmaster, self._next_grant = None, time.monotonic() + RETRY_INTERVAL
+            self._prepared_postmaster = None
+            self._next_grant = time.monotonic() + RETRY_INTERVAL
         else:
             self._next_grant = time.monotonic() + GRANT_INTERVAL
 
     def _kill(self) -> None:
-        process, self._process = self._process, None
+        process = self._process
+        self._process = None
         if process is not None and process.returncode is None:
             with contextlib.suppress(ProcessLookupError):
                 process.kill()
@@ -94,7 +97,8 @@ class MonitorProcess:
 
 def monitor_config(instance: Instance) -> MonitorConfig | None:
     """Return the monitor's configuration, or None if monitoring is off."""
-    env, config = instance.env, instance.config
+    env = instance.env
+    config = instance.config
     if config is None or not config.monitoring:
         return None
     peers = {name: address for name, address in instance.addresses.items() if name in config.instances}

@@ -29,7 +29,8 @@ async def _server_state(instance: Instance) -> tuple[ServerStatus | None, list[W
             return status, await queries.replication()
         except MatriarchError:
             return status, queries.last_senders
-    last, is_recent = instance.postgres.status, boottime() - instance.postgres.status_at < STATUS_VALID_FOR
+    last = instance.postgres.status
+    is_recent = boottime() - instance.postgres.status_at < STATUS_VALID_FOR
     if last is None or not is_recent or instance.postgres.stopping or not instance.accepts_clients:
         return None, []
     return (last, queries.last_senders) if last.in_recovery == (instance.server_role == "standby") else (None, [])
@@ -43,7 +44,9 @@ def _lag_seconds(instance: Instance, status: ServerStatus) -> float:
 async def instance_status(instance: Instance) -> dict[str, Any]:
     """Poll PostgreSQL and return the current status, within a few seconds."""
     status, senders = await _server_state(instance)
-    lease, me, env = instance.lease, instance.me, instance.env
+    lease = instance.lease
+    me = instance.me
+    env = instance.env
     role = "none" if status is None else "replica" if status.in_recovery else "primary"
     lsn = status.position.lsn if status else 0
     streaming = status is not None and status.receiver is not None and status.receiver.status == "streaming"
@@ -148,7 +151,8 @@ def is_counted(instance: Instance) -> bool:
     A replica that is not a voter yet lacks commits and cannot take over. If the last instance with all commits were
     stopped, none could become primary.
     """
-    lease, config = instance.lease, instance.config
+    lease = instance.lease
+    config = instance.config
     if lease is None or config is None or instance.is_holder or instance.is_nonvoting:
         return True
     return config.number == 0 or lease.mode in ("async", "follow") or instance.me in lease.voters

@@ -58,10 +58,12 @@ def _read_survivors(
     store: Store, to_delete: Collection[str], keys: tuple[Kek, ...], tracker: ProgressTracker, stop: StopFlag
 ) -> _Survivors:
     """Read full backups until one is intact: first those that remain, and those of an empty database last."""
-    known, found = catalog.read_catalog(store), _Survivors()
+    known = catalog.read_catalog(store)
+    found = _Survivors()
     good = [backup.manifest for backup in inspect_backups(store, known, keys) if backup.is_good]
     for manifest in sorted(good, key=lambda m: (m.body.physical is None and not m.body.tables, m.body.id in to_delete)):
-        body, is_deleted = manifest.body, manifest.body.id in to_delete
+        body = manifest.body
+        is_deleted = manifest.body.id in to_delete
         if body.parent is not None or (is_deleted and not found.inconsistent):
             continue
         read = verify_backup(store, known, manifest, keys, allow_unencrypted=True, tracker=tracker, stop=stop)

@@ -37,7 +37,9 @@ def _row(forecast: Forecast) -> tuple[str, ...]:
 
 
 def _limit_reached(forecast: Forecast) -> str:
-    expected, earliest, latest = forecast.limit_seconds, forecast.earliest_limit_seconds, forecast.latest_limit_seconds
+    expected = forecast.limit_seconds
+    earliest = forecast.earliest_limit_seconds
+    latest = forecast.latest_limit_seconds
     if forecast.limit is None:
         return "-"
     if earliest is None:

@@ -55,7 +55,8 @@ def schema_change(sql: str, models: Sequence[PrismaModel]) -> str | None:
     """Describe the change that matches `sql`. Return None unless it creates or drops an index of one of the models."""
     if (statement := _CREATE.search(sql) or _DROP.fullmatch(sql)) is None:
         return None
-    schema, name = unquote(statement["schema"] or ""), unquote(statement["name"])
+    schema = unquote(statement["schema"] or "")
+    name = unquote(statement["name"])
     for model in (each for each in models if each.schema in (None, schema)):
         if statement.re is _DROP and name in model.indexes:
             return f"remove from model {model.name}: {model.indexes[name]}"

@@ -22,7 +22,8 @@ from matriarch.web.kubernetes import activity as cluster_activity
 T = TypeVar("T")
 
 _QUERY_WIDTH = 80
-_UNCHANGED, _UNKNOWN = "nothing was changed", "the statement may have been cancelled"
+_UNCHANGED = "nothing was changed"
+_UNKNOWN = "the statement may have been cancelled"
 _NO_TEXT = "Query text is hidden. It needs the permission to `get` the Secret <cluster>-insights."
 
 

@@ -47,7 +47,8 @@ class App(typer.Typer):
         app = copy.copy(self)
         # Typer builds a validator for every option of every command that it is given.
         if invoked := [command for command in self.registered_commands if [command.name] == sys.argv[1:2]]:
-            app.registered_commands, app.registered_groups = invoked, []
+            app.registered_commands = invoked
+            app.registered_groups = []
         return typer.Typer.__call__(app, **settings)
 
     def command(self, name: str | None = None, **settings: Any) -> Callable[[Any], Any]:
@@ -68,7 +69,9 @@ class _Callback:
 
     def __init__(self, function: Callable[..., None]) -> None:
         self.function = function
-        self.__name__, self.__doc__, self.__annotations__ = function.__name__, function.__doc__, {}
+        self.__name__ = function.__name__
+        self.__doc__ = function.__doc__
+        self.__annotations__ = {}
 
     @property
     def __signature__(self) -> inspect.Signature:
@@ -91,7 +94,8 @@ def _is_group(parameter: inspect.Parameter) -> bool:
 
 @functools.cache
 def _parameters(function: Callable[..., object]) -> list[inspect.Parameter]:
-    types, parameters = get_type_hints(function, include_extras=True), inspect.signature(function).parameters
+    types = get_type_hints(function, include_extras=True)
+    parameters = inspect.signature(function).parameters
     return [each.replace(annotation=types[name], kind=each.KEYWORD_ONLY) for name, each in parameters.items()]
 
 
@@ -131,7 +135,8 @@ class _Command(TyperCommand):
                 parameter.__class__ = _Option  # Typer has no setting for the class of an option.
 
     def invoke(self, ctx: Any) -> Any:
-        file, context = ctx.params.pop("kubeconfig", None), ctx.params.pop("kube_context", None)
+        file = ctx.params.pop("kubeconfig", None)
+        context = ctx.params.pop("kube_context", None)
         if context == "" and ctx.find_root().invoked_subcommand in ("recover", "site"):
             context = None  # 0.3.0 had the option only on these commands, and read it as kubectl does.
         if "" in (file, context):  # as in --context=$UNSET, which must not select the current context
@@ -147,13 +152,15 @@ def _position(parameter: Any) -> int:
     """Order the help: arguments and required options, the common options, the command's own, and the general ones."""
     if parameter.param_type_name == "argument":
         return -2
-    order, flag = (*_LISTED_FIRST, "own", *_LISTED_LAST), parameter.opts[0]
+    order = (*_LISTED_FIRST, "own", *_LISTED_LAST)
+    flag = parameter.opts[0]
     return order.index(flag) if flag in order else -1 if parameter.required else order.index("own")
 
 
 class _Option(TyperOption):
     def get_help_record(self, ctx: Any) -> tuple[str, str] | None:
-        shown, aliases = copy.copy(self), [flag for flag in self.opts if flag.startswith("--")][1:]
+        shown = copy.copy(self)
+        aliases = [flag for flag in self.opts if flag.startswith("--")][1:]
         shown.opts = [flag for flag in self.opts if flag not in aliases]
         return TyperOption.get_help_record(shown, ctx)
 

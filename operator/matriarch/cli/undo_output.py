@@ -29,7 +29,8 @@ def _show_list(listing: TransactionList, options: UndoOptions) -> None:
 
     warn(*listing.warnings)
     if options.as_json:
-        single, runs = with_commands(listing.transactions), with_commands(listing.runs)
+        single = with_commands(listing.transactions)
+        runs = with_commands(listing.runs)
         show_json({"transactions": single, "runs": runs, "warnings": listing.warnings})
     elif not (entries := listing.entries):
         show("No transaction changed rows in that time. Try a longer --since.")
@@ -40,7 +41,8 @@ def _show_list(listing: TransactionList, options: UndoOptions) -> None:
 
 
 def _list_rows(entry: ListedTransaction) -> list[tuple[str, ...]]:
-    changes, shown = entry.changes, len(entry.removals) + 10
+    changes = entry.changes
+    shown = len(entry.removals) + 10
     text = ", ".join(changes[:shown]) + (f" and {len(changes) - shown} more" if len(changes) > shown else "")
     rest = (entry.database, f"{entry.rows}{'+' if entry.partial else ''}", entry.lsn, text)
     if entry.commits == 1:

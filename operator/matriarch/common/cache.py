@@ -41,7 +41,8 @@ class Cached(Generic[T]):
 
     def _current_task(self) -> asyncio.Task[T]:
         if self._task is None or time.monotonic() >= self._expires:
-            self._task, self._expires = asyncio.ensure_future(self._compute()), math.inf
+            self._task = asyncio.ensure_future(self._compute())
+            self._expires = math.inf
             self._task.add_done_callback(partial(self._on_done, time.monotonic()))
         return self._task
 

@@ -46,13 +46,15 @@ def sqlite_path(url: str, *, prisma_migrations: Path | None = None) -> Path:
 
 def _locate(base: Path, text: str) -> Path:
     # Prisma takes the path literally, but tools that build file URLs write a space as %20.
-    path, decoded = (base / text).absolute(), (base / unquote(text)).absolute()
+    path = (base / text).absolute()
+    decoded = (base / unquote(text)).absolute()
     return decoded if _is_file(decoded) and not _is_file(path) else path
 
 
 def _after_three_slashes(text: str) -> Path:
     """`sqlite:///PATH` is relative for SQLAlchemy, and absolute for dbmate and Go's tools. Take the one that exists."""
-    absolute, relative = _locate(Path("/"), text), _locate(Path(), text)
+    absolute = _locate(Path("/"), text)
+    relative = _locate(Path(), text)
     if existing := _only_existing(absolute, relative):
         return existing
     fits_absolute = absolute.parent != Path("/") and os.access(absolute.parent, os.F_OK)

@@ -21,7 +21,8 @@ def load_pair(context: ssl.SSLContext, pair: Pair) -> None:
 
 def handshake_problem(pair: Pair, bundle: str) -> str:
     """Return why a client that trusts `bundle` would not accept a server with `pair`, or an empty string."""
-    serving, verifying = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER), ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    serving = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    verifying = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     verifying.check_hostname = False
     try:
         load_pair(serving, pair)
@@ -31,7 +32,8 @@ def handshake_problem(pair: Pair, bundle: str) -> str:
         verifying.load_verify_locations(cadata=bundle)
     except (ssl.SSLError, TypeError):
         return "ca.crt must contain only PEM certificates"
-    to_server, to_client = ssl.MemoryBIO(), ssl.MemoryBIO()
+    to_server = ssl.MemoryBIO()
+    to_client = ssl.MemoryBIO()
     client = verifying.wrap_bio(to_client, to_server)
     server = serving.wrap_bio(to_server, to_client, server_side=True)
     try:

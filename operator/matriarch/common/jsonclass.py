@@ -66,7 +66,8 @@ def _decode(kind: Any, value: Any, path: str) -> Any:
         return value
     if dataclasses.is_dataclass(kind):
         return _decode_dataclass(typing.cast(type, kind), value, path)
-    origin, args = typing.get_origin(kind), typing.get_args(kind)
+    origin = typing.get_origin(kind)
+    args = typing.get_args(kind)
     if origin is typing.Literal:
         if value not in args:
             raise ValueError(f"{path}: must be one of {', '.join(map(str, args))}")

@@ -90,9 +90,12 @@ class ProgressTracker:
             self.throttle(size)
 
     def step(self, name: str, *, bytes_total: int | None = None, tables_total: int | None = None) -> None:
-        self.current, self._begun = name, time.monotonic()
-        self.bytes_done, self.bytes_total = 0, bytes_total
-        self.tables_done, self.tables_total = 0, tables_total
+        self.current = name
+        self._begun = time.monotonic()
+        self.bytes_done = 0
+        self.bytes_total = bytes_total
+        self.tables_done = 0
+        self.tables_total = tables_total
         self.note = ""
         self._samples.clear()
 

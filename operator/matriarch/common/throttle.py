@@ -14,7 +14,9 @@ class Throttle:
     """
 
     def __init__(self, rate: int, sleep: Callable[[float], None], clock: Callable[[], float] = time.monotonic) -> None:
-        self.rate, self._sleep, self._clock = rate, sleep, clock
+        self.rate = rate
+        self._sleep = sleep
+        self._clock = clock
         self._lock = threading.Lock()
         self._free_at = clock()
 

@@ -88,7 +88,8 @@ class AgentClient:
         pause = min(_USUAL_POLL, limit / 2)
 
         async def finish(instance: str) -> None:
-            ip, requested = addresses[instance], waiting.pop(instance)
+            ip = addresses[instance]
+            requested = waiting.pop(instance)
             with suppress(Unavailable):
                 answers[instance] = await self._finish_poll(credentials, instance, ip, requested, limit - pause)
 
@@ -247,7 +248,8 @@ class AgentClient:
     async def _context(self, credentials: AgentCredentials) -> ssl.SSLContext:
         if (known := self._cached_context(credentials)) is not None:
             return known
-        key, material = (credentials.namespace, credentials.cluster), _material(credentials)
+        key = (credentials.namespace, credentials.cluster)
+        material = _material(credentials)
         made = await asyncio.to_thread(_make_context, credentials)  # key generation would block the event loop
         while len(self._contexts) >= _CLUSTERS:
             self._contexts.pop(next(iter(self._contexts)))

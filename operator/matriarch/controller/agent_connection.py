@@ -25,8 +25,11 @@ class AgentConnection:
     """The caller sets the timeouts, and must close the connection after any error or cancellation."""
 
     def __init__(self, address: tuple[str, int], host: str, context: ssl.SSLContext) -> None:
-        self.address, self.context, self.used_at = address, context, time.monotonic()
-        self._host, self._received = host, bytearray()
+        self.address = address
+        self.context = context
+        self.used_at = time.monotonic()
+        self._host = host
+        self._received = bytearray()
         self._socket = socket.socket(socket.AF_INET6 if ":" in address[0] else socket.AF_INET)
 
     async def connect(self) -> None:
@@ -71,14 +74,17 @@ class AgentConnection:
 
     async def _when_ready(self, operation: Callable[[], T]) -> T:
         """Repeat a non-blocking TLS operation until the socket lets it finish."""
-        loop, descriptor = asyncio.get_running_loop(), self._socket.fileno()
+        loop = asyncio.get_running_loop()
+        descriptor = self._socket.fileno()
         while True:
             try:
                 return operation()
             except ssl.SSLWantReadError:
-                add, remove = loop.add_reader, loop.remove_reader
+                add = loop.add_reader
+                remove = loop.remove_reader
             except ssl.SSLWantWriteError:
-                add, remove = loop.add_writer, loop.remove_writer
+                add = loop.add_writer
+                remove = loop.remove_writer
             ready = asyncio.Event()
             add(descriptor, ready.set)
             try:

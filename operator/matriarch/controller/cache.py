@@ -32,7 +32,8 @@ RENEW_AFTER = timedelta(days=540)  # of the certificate's two years; a renewal r
 
 def wake(env: Env, resource: Object) -> None:
     """Queue the cache if the cluster has one, or had one until now: at once if the spec has changed."""
-    metadata, reported = resource["metadata"], condition_of(resource, CONDITION)
+    metadata = resource["metadata"]
+    reported = condition_of(resource, CONDITION)
     if "cache" in resource["spec"] or reported:
         is_current = reported.get("observedGeneration") == metadata["generation"]
         env.queue.add_after(Key(KIND, metadata["namespace"], metadata["name"]), INTERVAL if is_current else 0)
@@ -43,7 +44,8 @@ async def reconcile_cache(key: Key, env: Env) -> float | None:
     resource = await env.kube.get("DatabaseCluster", key.namespace, key.name)
     if resource is None or "deletionTimestamp" in resource["metadata"]:
         return None
-    cluster, labels = DatabaseCluster.model_validate(resource), {cache.CACHE_OF: key.name}
+    cluster = DatabaseCluster.model_validate(resource)
+    labels = {cache.CACHE_OF: key.name}
     lists = await asyncio.gather(
         *(env.kube.list(k, key.namespace, labels) for k in ("Deployment", "Service", "Secret"))
     )
@@ -65,7 +67,8 @@ async def reconcile_cache(key: Key, env: Env) -> float | None:
 
 async def _write_objects(cluster: DatabaseCluster, existing: dict[Ref, Object], env: Env) -> Condition:
     assert cluster.spec.cache is not None
-    name, images = cache.name(cluster.name), env.settings.postgres_images
+    name = cache.name(cluster.name)
+    images = env.settings.postgres_images
     b = Blueprint(cluster, fill(cluster.name, cluster.spec), images[min(images)])
     server = existing.get(Ref("Secret", cache.server_secret_name(b.name)))
     password = pki.text(existing.get(Ref("Secret", name)), "password").strip() or pki.text(server, "password")

@@ -33,7 +33,8 @@ async def reconcile_cancel_requests(key: Key, env: Env) -> float | None:
     if cluster is None or not (requests := requests_of(cluster)):
         return None
     for annotation, request in requests.items():
-        answered_at, now = request.get("answeredAt"), env.now().timestamp()
+        answered_at = request.get("answeredAt")
+        now = env.now().timestamp()
         if not isinstance(answered_at, float):
             await write_request(
                 env.kube, cluster, annotation, await _answer(cluster, request, env) | {"answeredAt": now}

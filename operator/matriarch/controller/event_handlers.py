@@ -97,7 +97,9 @@ class EventHandlers:
                 watches.create_task(follow_objects(kube, kind, namespace, {label: value}, handle))
 
     async def _resource(self, event: Mapping[str, Any], body: Mapping[str, Any], **_: Any) -> None:
-        kind, metadata, event_type = body["kind"], body["metadata"], event.get("type") or "LISTED"
+        kind = body["kind"]
+        metadata = body["metadata"]
+        event_type = event.get("type") or "LISTED"
         METRICS.events[kind] += 1
         if kind == "DatabaseCluster":
             _show(event, body)
@@ -116,7 +118,9 @@ class EventHandlers:
 
     def owned(self, event_type: str, body: Mapping[str, Any]) -> None:
         """Queue the owners of an object that carries the operator's label."""
-        kind, metadata, listed = body["kind"], body["metadata"], event_type == "LISTED"
+        kind = body["kind"]
+        metadata = body["metadata"]
+        listed = event_type == "LISTED"
         METRICS.events[kind] += 1
         # The holder renews the Lease every few seconds. Only a new epoch or a state change needs a reconcile.
         if kind == "Lease" and not self._news(event_type, _without_renewal(body), "annotations", "deletionTimestamp"):

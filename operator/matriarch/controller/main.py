@@ -107,7 +107,9 @@ async def _act(env: Env, leadership: Leadership, stop: asyncio.Event, health: He
                 loop.call_soon_threadsafe(partial(env.queue.add, key, urgent=False))
 
         feed = EventHandlers(put, roots, (env.settings.lock_namespace, LOCK))
-        health.echo, health.active_since, health.active = _echo(leadership, feed.watched), time.time(), True
+        health.echo = _echo(leadership, feed.watched)
+        health.active_since = time.time()
+        health.active = True
         stopping = asyncio.create_task(stop.wait(), name="stopping")
         watching = asyncio.create_task(watch(feed, env), name="watching")
         working = [
@@ -146,7 +148,9 @@ async def _main(settings: Settings) -> None:
     kube = Kube.connect(manager=MANAGER, writes=32.0)
     if kube.impersonates:  # Kopf logs in separately for its watches, and would ignore it
         raise Refused("The controller does not support impersonation: use a kubeconfig without `as`.")
-    queue, agents, stop = WorkQueue(), AgentClient(), asyncio.Event()
+    queue = WorkQueue()
+    agents = AgentClient()
+    stop = asyncio.Event()
     env = Env(kube, agents, Recorder(kube, MANAGER), queue, settings)
     health = Health(queue)
     loop = asyncio.get_running_loop()

@@ -34,7 +34,8 @@ class Monitor:
 
     async def get(self, path: str, seconds: float = TIMEOUT) -> bytes:
         host = f"[{self.address}]" if ":" in self.address else self.address
-        url, timeout = f"http://{host}:{METRICS_PORT}{path}", aiohttp.ClientTimeout(total=seconds, connect=3)
+        url = f"http://{host}:{METRICS_PORT}{path}"
+        timeout = aiohttp.ClientTimeout(total=seconds, connect=3)
         try:
             async with aiohttp.request("GET", url, timeout=timeout, allow_redirects=False) as response:
                 body = await read_body(response, MAX_RESPONSE)

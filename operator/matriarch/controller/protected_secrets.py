@@ -24,7 +24,8 @@ class SecretGuard:
     """Checks the references of one reconcile. It lists each kind at most once."""
 
     def __init__(self, kube: Kube, namespace: str) -> None:
-        self._kube, self._namespace = kube, namespace
+        self._kube = kube
+        self._namespace = namespace
         self._listed: dict[str, list[Object]] = {}
 
     async def check(self, field: str, name: str, secret: Object | None, entries: Collection[str]) -> None:

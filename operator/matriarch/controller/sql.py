@@ -43,7 +43,8 @@ async def connect(
 
     Raises Unavailable if the primary cannot be reached, or the connection is lost inside the block.
     """
-    namespace, name = cluster["metadata"]["namespace"], cluster["metadata"]["name"]
+    namespace = cluster["metadata"]["namespace"]
+    name = cluster["metadata"]["name"]
     service, authority, job_tls, superuser = await asyncio.gather(
         env.kube.get("Service", namespace, f"{name}-rw"),
         env.kube.get("Secret", namespace, names.authority(name)),

@@ -36,7 +36,8 @@ async def watch(feed: EventHandlers, env: Env) -> None:
         missing = await _missing_at_first(feed, env)
         if missing:
             log.warning("these kinds are not watched until their CRDs are installed: %s", ", ".join(sorted(missing)))
-        loop, stop = asyncio.new_event_loop(), asyncio.Event()
+        loop = asyncio.new_event_loop()
+        stop = asyncio.Event()
         watching = asyncio.create_task(asyncio.to_thread(_run, feed, env.settings, loop, stop), name="kopf")
         try:
             while missing and not watching.done() and await _are_still_missing(missing, feed, env):
@@ -100,7 +101,8 @@ async def _operate(feed: EventHandlers, settings: Settings, stop: asyncio.Event)
     `stop` must be an asyncio event. Kopf would wait for a threading event in a thread that outlives a failure, and
     would then kill the process.
     """
-    registry, kopf_settings = kopf.OperatorRegistry(), _kopf_settings()
+    registry = kopf.OperatorRegistry()
+    kopf_settings = _kopf_settings()
     kopf.on.login(registry=registry)(_login)
     feed.register(registry, kopf_settings)
     namespace = settings.watch_namespace
@@ -135,7 +137,8 @@ def _kopf_settings() -> kopf.OperatorSettings:
     s.peering.standalone = True  # the controller has its own leader election
     s.scanning.disabled = True  # avoids the need for permission to watch all namespaces and CRDs
     s.posting.enabled = False  # events are recorded by kube/events.py
-    s.watching.server_timeout, s.watching.client_timeout = 290, 300
+    s.watching.server_timeout = 290
+    s.watching.client_timeout = 300
     s.watching.connect_timeout = 10
     s.watching.inactivity_timeout = 90.0  # bookmarks arrive every 60 s, with up to 25% jitter
     s.queueing.idle_timeout = 0.1  # an idle worker holds its last object, so the initial list would pile up in memory

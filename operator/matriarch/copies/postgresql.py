@@ -64,7 +64,8 @@ async def check_destination(
             facts = await read_server_facts(session)
             (await read_destination(session)).check(source, server.address, scrubs=scrubs, confirmed=confirmed)
     except NoDatabase:
-        name, server = server.database, replace(server, settings={**server.settings, "dbname": "postgres"})
+        name = server.database
+        server = replace(server, settings={**server.settings, "dbname": "postgres"})
         async with server.session("postgres", name=SESSION_NAME) as session:
             facts = await read_server_facts(session)
             may_create = await session.fetchval("SELECT rolcreatedb FROM pg_roles WHERE rolname = current_user")
@@ -106,8 +107,10 @@ async def copy(request: CopyRequest, database: Database, destination: Server) ->
 class _CopySteps(SchemaRestore):
     def __init__(self, request: CopyRequest, source: DatabaseIdentity, *arguments: Any, **more: Any) -> None:
         super().__init__(*arguments, **more)
-        self._request, self._source = request, source
-        self._owner, self._stale_schemas = "", set[str]()
+        self._request = request
+        self._source = source
+        self._owner = ""
+        self._stale_schemas = set[str]()
 
     async def _read_scope(self) -> tuple[RestoreScope, list[SchemaObject]]:
         await self._session.execute(adopt_sql({"client_connection_check_interval": "1s"}))  # to roll back after a kill

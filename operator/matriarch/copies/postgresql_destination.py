@@ -57,7 +57,8 @@ class Destination:
 
     def check(self, source: DatabaseIdentity, address: str, *, scrubs: bool, confirmed: bool) -> None:
         """Raise Refused or NeedsConfirmation."""
-        where, copied = f"Database {self.identity.name} at {address}", self.copied_schemas
+        where = f"Database {self.identity.name} at {address}"
+        copied = self.copied_schemas
         if self.identity == source:
             raise source_error(where)
         if _SCRUBBED in self.comment and not scrubs and not confirmed:

@@ -44,7 +44,8 @@ class CopyLoader(SchemaLoader):
         self, session: Session, scope: RestoreScope, *, roles: CopyRoles, for_scrub: bool, **more: Any
     ) -> None:
         super().__init__(session, scope, **{**more, "missing_roles": ()})
-        self._roles, self._for_scrub = roles, for_scrub
+        self._roles = roles
+        self._for_scrub = for_scrub
         self._audit_schemas: set[str | None] = set()
         self._protected_views: list[str] = []
         self.stand_in_keys: dict[str, str] = {}
@@ -70,7 +71,8 @@ class CopyLoader(SchemaLoader):
         return await super().finish([*more, as_application, *(f"REFRESH MATERIALIZED VIEW {v}" for (v,) in views)])
 
     async def _execute(self, statement: DumpStatement) -> None:
-        entry, sql = statement.entry, statement.sql
+        entry = statement.entry
+        sql = statement.sql
         if entry.kind == "SCHEMA" and entry.owner == AUDIT_OWNER:
             self._audit_schemas.add(entry.schema)
         is_setting = sql.startswith(("SET ", "SELECT pg_catalog.set_config", "\\"))
@@ -104,7 +106,8 @@ class CopyLoader(SchemaLoader):
         return entry.kind.endswith("ACL") and bool(_OUR_GRANTEE.search(statement.outline))
 
     def _rewrite(self, statement: DumpStatement) -> str | None:
-        entry, sql = statement.entry, statement.sql
+        entry = statement.entry
+        sql = statement.sql
         table = (entry.schema or "", entry.name)
         if policy := _POLICY.fullmatch(sql):
             named = identifiers(policy[2])

@@ -59,7 +59,9 @@ _OWN_SETTINGS = "RESET ROLE; SET LOCAL search_path = ''; SET LOCAL statement_tim
 
 class Scrub:
     def __init__(self, session: Session, script: ScrubScript, settings: Mapping[str, str]) -> None:
-        self._session, self._script, self._settings = session, script, settings
+        self._session = session
+        self._script = script
+        self._settings = settings
 
     async def run(self, stay_unlogged: Sequence[str], stand_in_keys: Mapping[str, str]) -> list[str]:
         """Return warnings. After an error, the caller must not commit."""
@@ -103,14 +105,16 @@ class Scrub:
     async def _execute(self, sql: str, line: int | None = None) -> None:
         await self._session.execute(f"DO {literal(_GUARDED.format(literal(sql)))}")
         if error := await self._session.fetchval("SELECT pg_catalog.current_setting('matriarch.scrub_error', true)"):
-            state, message = error[:5], error[5:]
+            state = error[:5]
+            message = error[5:]
             if not state.startswith(("42", "0A")) and without_row_values(message) != message:
                 kind = type(asyncpg.PostgresError.new({"C": state, "M": ""})).__name__
                 message = f"{kind} ({state}). The message is withheld, since it can quote a row"
             raise self._script.failure(message, line)
 
     async def _empty_logs(self, oids: Sequence[int], triggers: Sequence[asyncpg.Record]) -> list[str]:
-        named, tables = self._script.names(), await self._session.fetch(_TABLES, oids)
+        named = self._script.names()
+        tables = await self._session.fetch(_TABLES, oids)
         untouched = {each["oid"]: each for each in tables if not each["changed"] and each["name"].lower() not in named}
         logs = set[str]()
         for trigger in triggers:

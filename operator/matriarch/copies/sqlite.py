@@ -25,7 +25,8 @@ from matriarch.copies.sqlite_scrub import scrub
 from matriarch.sql.sqlite import database
 
 _JOURNAL_FORMAT, _APPLICATION_ID = 18, 68  # offsets in the file's header
-_ROLLBACK_JOURNAL, _NO_ID = b"\1\1", bytes(4)
+_ROLLBACK_JOURNAL = b"\1\1"
+_NO_ID = bytes(4)
 
 
 def check_destination(path: Path, source: Path, *, is_live: bool, scrubs: bool, confirmed: bool) -> None:
@@ -35,7 +36,8 @@ def check_destination(path: Path, source: Path, *, is_live: bool, scrubs: bool, 
             return
         require_file(path)
         with path.open("rb") as file:
-            mark, marks = os.pread(file.fileno(), 4, _APPLICATION_ID), _marks(path.resolve())
+            mark = os.pread(file.fileno(), 4, _APPLICATION_ID)
+            marks = _marks(path.resolve())
         is_copy = mark in marks
         if (is_live or not is_copy) and os.access(source, os.F_OK) and path.samefile(source):
             raise source_error(str(path))
@@ -53,8 +55,10 @@ def check_destination(path: Path, source: Path, *, is_live: bool, scrubs: bool, 
 def copy(request: CopyRequest, path: Path, scratch: Path | None) -> None:
     """Raises MatriarchError, leaving the destination as it was."""
     assert request.backup.body.sqlite is not None
-    path, source = path.resolve(), Path(request.backup.body.sqlite.path)
-    marks, scrubs = _marks(path), request.scrub is not None
+    path = path.resolve()
+    source = Path(request.backup.body.sqlite.path)
+    marks = _marks(path)
+    scrubs = request.scrub is not None
     with staging_file(path) as (staged, file):
         if request.scrub is None:
             download(request.store, request.backup, file, request.tracker, request.stop)

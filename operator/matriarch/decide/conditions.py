@@ -129,13 +129,17 @@ def _primary_slow(facts: ClusterSnapshot) -> Condition | None:
     limit = primary.pod.cpu_limit if primary.pod is not None else ""
     match primary.agent.slow:
         case "cpu" if limit:
-            reason, cause = "CpuLimited", f"CPU. Reduce the load, or raise its CPU limit of {limit}"
+            reason = "CpuLimited"
+            cause = f"CPU. Reduce the load, or raise its CPU limit of {limit}"
         case "cpu":
-            reason, cause = "CpuContention", "CPU. Reduce the load on its node, or raise its CPU request"
+            reason = "CpuContention"
+            cause = "CPU. Reduce the load on its node, or raise its CPU request"
         case "disk":
-            reason, cause = "SlowDisk", "its volume. Reduce the writes, or use faster storage"
+            reason = "SlowDisk"
+            cause = "its volume. Reduce the writes, or use faster storage"
         case _:
-            reason, cause = "SlowResponses", "a lock or a hung process. Check pg_stat_activity and its log"
+            reason = "SlowResponses"
+            cause = "a lock or a hung process. Check pg_stat_activity and its log"
     return Condition("PrimarySlow", "True", reason, f"{primary.name} responds slowly, probably waiting for {cause}.")
 
 
@@ -272,7 +276,8 @@ def conditions(
 
 
 def next_conditions(resource: Manifest, wanted: Iterable[Condition], now: datetime) -> list[dict[str, Any]]:
-    previous, generation = status_of(resource).get("conditions") or (), resource["metadata"].get("generation", 0)
+    previous = status_of(resource).get("conditions") or ()
+    generation = resource["metadata"].get("generation", 0)
     return conditions(previous, wanted, generation, rfc3339(now))
 
 

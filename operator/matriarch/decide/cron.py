@@ -65,7 +65,9 @@ def plan_cron(facts: CronFacts, *, after: Iterable[datetime] = (), catch_up: tim
     """
     if facts.refusal or facts.suspended:
         return CronPlan()
-    now, last, following = facts.now, facts.fires.last, facts.fires.next
+    now = facts.now
+    last = facts.fires.last
+    following = facts.fires.next
     # A recorded time in the future comes from a clock that has since been corrected. It must not silence the schedule.
     recorded = [t for t in (facts.since, facts.resumed, facts.last_run, *after) if t is not None and t <= now]
     missed = last if last is not None and last > max(recorded, default=now) else None

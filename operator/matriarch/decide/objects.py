@@ -44,7 +44,8 @@ def is_owned_by(obj: Manifest, uid: str) -> bool:
 
 
 def owner_references(owner: Manifest, *, controller: bool = True) -> list[dict[str, Any]]:
-    name, uid = owner["metadata"]["name"], owner["metadata"]["uid"]
+    name = owner["metadata"]["name"]
+    uid = owner["metadata"]["uid"]
     flags = {"controller": True, "blockOwnerDeletion": False} if controller else {}
     return [{"apiVersion": owner["apiVersion"], "kind": owner["kind"], "name": name, "uid": uid, **flags}]
 
@@ -53,7 +54,8 @@ def child_metadata(
     owner: Manifest, name: str, labels: Mapping[str, str] | None = None, *, controller: bool = True
 ) -> dict[str, Any]:
     """Return the metadata of an object that is deleted with `owner`."""
-    namespace, owners = owner["metadata"]["namespace"], owner_references(owner, controller=controller)
+    namespace = owner["metadata"]["namespace"]
+    owners = owner_references(owner, controller=controller)
     return without_none({"name": name, "namespace": namespace, "labels": labels, "ownerReferences": owners})
 
 

@@ -364,7 +364,8 @@ class HistoryStore:
             query = f"SELECT sequence, {_COLUMNS} FROM buckets WHERE sequence > ? AND kind != 'snapshot' ORDER BY 1"  # noqa: S608
             for sequence, *row in self._execute(query, last):
                 rows.append(row)
-                last, size = sequence, size + len(row[-1]) + 100
+                last = sequence
+                size = size + len(row[-1]) + 100
                 if size >= BATCH_BYTES:
                     break
             return Batch(cursor=f"{self._origin}:{last}", rows=rows, more=size >= BATCH_BYTES)

@@ -59,9 +59,11 @@ def redact_running(sql: str) -> str:
     words: list[str] = []  # of the current statement
     in_setting = False
     for kind, text in tokenize(sql):
-        word, is_value = text.lower(), False
+        word = text.lower()
+        is_value = False
         if text == ";":
-            words, in_setting = [], False
+            words = []
+            in_setting = False
         elif kind not in ("space", "comment"):
             is_utility = bool(words) and words[0] in ("set", "alter", "create")
             is_value = (
@@ -121,7 +123,9 @@ def _syntactic_numbers(tokens: list[Token]) -> set[int]:
     found = set()
     allowed = [False]  # for each open parenthesis, whether its list consists of such numbers
     for position, (index, text) in enumerate(code):
-        second_last, last, following = texts[position], texts[position + 1], texts[position + 3]
+        second_last = texts[position]
+        last = texts[position + 1]
+        following = texts[position + 3]
         if text in ("(", "["):
             allowed.append(text == "(" and last in _SIZED_TYPES and second_last in ("::", "as", "character", "bit"))
         elif text in (")", "]"):

@@ -73,13 +73,16 @@ def _fit(text: str, width: int) -> str:
     if len(text) <= width:
         return text
     tail = width * 2 // 5
-    start, end = re.sub(r" \S{0,12}$", "", text[: width - tail - 3]), re.sub(r"^\S{0,12} ", "", text[-tail:])
+    start = re.sub(r" \S{0,12}$", "", text[: width - tail - 3])
+    end = re.sub(r"^\S{0,12} ", "", text[-tail:])
     return f"{start} … {end}"
 
 
 def _omit(text: str, first: set[str], following: set[str], *, keep_keyword: bool = False) -> str:
     """Omit a long clause of the outer statement, from a keyword in `first` to one in `following`; "" is the end."""
-    start, position, depth = None, 0, 0
+    start = None
+    position = 0
+    depth = 0
     for word in [*(token.text for token in tokenize(text)), ""]:
         depth += (word == "(") - (word == ")")
         if depth == 0 and start is None and word.lower() in first:

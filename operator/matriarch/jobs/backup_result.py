@@ -12,7 +12,8 @@ from matriarch.repository.stores.base import Store
 
 
 def describe(store: Store, opened: OpenedManifest) -> BackupResult:
-    body, physical = opened.body, opened.body.physical
+    body = opened.body
+    physical = opened.body.physical
     return BackupResult(
         id=body.id,
         name=body.file,

@@ -5,7 +5,9 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from typing import Any
 
-CONFIG_KEY, REQUEST_KEY, REPORT_KEY = "config.json", "request.json", "report.json"
+CONFIG_KEY = "config.json"
+REQUEST_KEY = "request.json"
+REPORT_KEY = "report.json"
 REPORT_INTERVAL = 5.0  # seconds
 
 

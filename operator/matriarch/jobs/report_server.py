@@ -19,7 +19,9 @@ _TOKEN_TIMEOUT = 10.0
 @contextlib.asynccontextmanager
 async def report_server(token_sha256: str, port: int) -> AsyncIterator[Callable[[str], Awaitable[None]]]:
     """Listen during the block. Yield a function that delivers the report, and gives up after PICKUP_TIMEOUT."""
-    ready, delivered, report = asyncio.Event(), asyncio.Event(), bytearray()
+    ready = asyncio.Event()
+    delivered = asyncio.Event()
+    report = bytearray()
 
     async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         with contextlib.closing(writer), contextlib.suppress(OSError, ValueError):

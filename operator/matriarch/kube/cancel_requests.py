@@ -37,7 +37,8 @@ def requests_of(cluster: Mapping[str, Any]) -> dict[str, Object]:
 
 async def write_request(kube: Kube, cluster: Object, key: str, request: Object | None) -> None:
     """Set the annotation, or remove it if `request` is None."""
-    metadata, annotations = cluster["metadata"], {key: None if request is None else json.dumps(request)}
+    metadata = cluster["metadata"]
+    annotations = {key: None if request is None else json.dumps(request)}
     await kube.patch(
         "DatabaseCluster", metadata["namespace"], metadata["name"], {"metadata": {"annotations": annotations}}
     )
@@ -45,7 +46,8 @@ async def write_request(kube: Kube, cluster: Object, key: str, request: Object |
 
 async def request_cancel(kube: Kube, cluster: Object, instance: str, statement_id: str) -> Cancellation:
     """Wait for the controller's answer, and withdraw the request if none comes. Raises MatriarchError."""
-    metadata, key = cluster["metadata"], PREFIX + secrets.token_hex(8)
+    metadata = cluster["metadata"]
+    key = PREFIX + secrets.token_hex(8)
     began = time.monotonic()
     await write_request(kube, cluster, key, {"instance": instance, "id": statement_id})
     limit = ANSWER_SECONDS + _ROUND_TRIPS * (time.monotonic() - began)

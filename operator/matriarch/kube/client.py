@@ -166,7 +166,8 @@ class Kube:
                 while True:
                     page = await self._call("GET", row.path(namespace), query=query, timeout=timeout)
                     items += _kept(row, page, keep)
-                    more, version = page["metadata"].get("continue"), page["metadata"]["resourceVersion"]
+                    more = page["metadata"].get("continue")
+                    version = page["metadata"]["resourceVersion"]
                     del page  # free this page before fetching the next
                     if not more:
                         return items, version
@@ -210,7 +211,8 @@ class Kube:
                 made that change, so read the object before drawing conclusions.
             ValueError: The object has no resourceVersion, so the write would be unconditional.
         """
-        row, name = kind_named(obj["kind"]), obj["metadata"]["name"]
+        row = kind_named(obj["kind"])
+        name = obj["metadata"]["name"]
         if not obj["metadata"].get("resourceVersion"):
             raise ValueError(f"cannot replace {row.name} {name} without a resourceVersion")
         path = row.path(_namespace(row, obj), name)

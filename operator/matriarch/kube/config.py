@@ -85,7 +85,8 @@ def connection(kubeconfig: str | Path | None = None, context: str | None = None)
 
 
 def _in_cluster() -> Connection:
-    host, port = os.environ["KUBERNETES_SERVICE_HOST"], os.environ.get("KUBERNETES_SERVICE_PORT", "443")
+    host = os.environ["KUBERNETES_SERVICE_HOST"]
+    port = os.environ.get("KUBERNETES_SERVICE_PORT", "443")
     host = f"[{host}]" if ":" in host else host
     return Connection(
         server=f"https://{host}:{port}",

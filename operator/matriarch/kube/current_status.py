@@ -55,7 +55,8 @@ def _parse_cluster_leases(found: list[Object]) -> dict[tuple[str, str], ClusterL
     parsed = {}
     for lease in found:
         with suppress(ValueError):
-            read, metadata = from_manifest(lease), lease["metadata"]
+            read = from_manifest(lease)
+            metadata = lease["metadata"]
             if (state := read.state).holder is not None:
                 parsed[metadata["namespace"], metadata["name"]] = ClusterLease(
                     state.holder.instance, state.epoch, datetime.fromisoformat(read.renew_time), state.mode == "follow"
@@ -78,7 +79,8 @@ async def _read_operator_leases(kube: Kube, namespace: str | None) -> list[Opera
 
 
 def _parse_operator_lease(lease: Object) -> OperatorLease:
-    spec, labels = lease["spec"], lease["metadata"].get("labels") or {}
+    spec = lease["spec"]
+    labels = lease["metadata"].get("labels") or {}
     renewed = datetime.fromisoformat(spec["renewTime"])
     seconds = spec.get("leaseDurationSeconds", 0) if spec.get("holderIdentity") else _HANDOVER_SECONDS
     return OperatorLease(renewed, renewed + timedelta(seconds=seconds), labels.get(WATCHES_LABEL, ""))

@@ -79,7 +79,9 @@ class Recorder:
         return True
 
     async def _write(self, event: Object, seen: _Seen) -> None:
-        namespace, name, now = event["metadata"]["namespace"], event["metadata"]["name"], event["lastTimestamp"]
+        namespace = event["metadata"]["namespace"]
+        name = event["metadata"]["name"]
+        now = event["lastTimestamp"]
         if seen.count == 0:
             try:
                 await self._kube.create({**event, "count": seen.pending}, timeout=WRITE_TIMEOUT)
@@ -87,7 +89,9 @@ class Recorder:
                 there = await self._kube.get("Event", namespace, name)
                 seen.count = int((there or {}).get("count") or 0)
             else:
-                seen.count, seen.pending, seen.written = seen.pending, 0, time.monotonic()
+                seen.count = seen.pending
+                seen.pending = 0
+                seen.written = time.monotonic()
                 return
         count = seen.count + seen.pending
         try:
@@ -95,7 +99,9 @@ class Recorder:
             await self._kube.patch("Event", namespace, name, change, timeout=WRITE_TIMEOUT)
         except NotFound:  # Events expire after an hour
             await self._kube.create({**event, "count": count}, timeout=WRITE_TIMEOUT)
-        seen.count, seen.pending, seen.written = count, 0, time.monotonic()
+        seen.count = count
+        seen.pending = 0
+        seen.written = time.monotonic()
 
 
 def _event(about: Object, kind: str, reason: str, message: str, source: Object) -> Object:

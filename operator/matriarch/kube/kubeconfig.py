@@ -146,7 +146,8 @@ def _log_in(cluster: _Entry, user: _Entry, namespace: str) -> KubeContext:
     impersonation = _impersonation_headers(user.fields)
     login = _with_absolute_paths(user, "client-certificate", "client-key")
     # The package reads a token file only once, and carries on without credentials when a plugin fails.
-    token_file, plugin = login.pop("tokenFile", None), login.pop("exec", None)
+    token_file = login.pop("tokenFile", None)
+    plugin = login.pop("exec", None)
     uses_plugin = plugin is not None and token_file is None and "token" not in login
     if uses_plugin:
         login = _run_plugin(plugin, cluster, user.folder) | login

@@ -156,20 +156,23 @@ class Leadership:
                 self._lease = await self._kube.replace(changed, timeout=self._timeout)
         except Conflict:
             return False
-        self._renewed, self.written = started, now
+        self._renewed = started
+        self.written = now
         return True
 
     async def _renew_for_ever(self) -> None:
         started = self._renewed
         while True:
             await asyncio.sleep(started + self._duration / _RENEWALS_PER_DURATION - time.monotonic())
-            started, lease = time.monotonic(), self._lease
+            started = time.monotonic()
+            lease = self._lease
             assert lease is not None
             try:
                 now = _timestamp()
                 wanted = {**lease, "spec": {**lease["spec"], "renewTime": now}}
                 self._lease = await self._kube.replace(wanted, timeout=self._timeout)
-                self._renewed, self.written = started, now
+                self._renewed = started
+                self.written = now
             except Conflict:
                 with suppress(ApiError, Unavailable):
                     await self._after_conflict()

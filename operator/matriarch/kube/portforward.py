@@ -18,7 +18,8 @@ from matriarch.kube.errors import from_answer
 from matriarch.kube.kinds import kind_named
 
 PROTOCOL = "v4.channel.k8s.io"
-_DATA, _ERROR = 0, 1
+_DATA = 0
+_ERROR = 1
 _OPEN_TIMEOUT = 10.0  # seconds; the API server waits much longer for a lost node
 _PING_INTERVAL = 20.0  # seconds; load balancers drop connections that are idle for a minute
 
@@ -40,7 +41,8 @@ class PortStream:
         while (message := await self._socket.receive()).type == aiohttp.WSMsgType.BINARY:
             if not message.data:
                 continue
-            channel, data = message.data[0], bytes(message.data[1:])
+            channel = message.data[0]
+            data = bytes(message.data[1:])
             if channel not in self._announced:
                 self._announced.add(channel)
                 data = data[2:]

@@ -21,7 +21,8 @@ async def gather_security_facts(
     kube: Kube, cluster: Object, read_metrics: ReadMetrics, *, operator_image: str | None = None
 ) -> SecurityFacts:
     """Gather the facts of a cluster that has instances of its own."""
-    namespace, name = cluster["metadata"]["namespace"], cluster["metadata"]["name"]
+    namespace = cluster["metadata"]["namespace"]
+    name = cluster["metadata"]["name"]
     notes: list[str] = []
 
     async def try_list(what: str, kind: str, labels: dict[str, str] | None = None) -> list[Object] | None:

@@ -122,11 +122,13 @@ async def _events(
             async with aclosing(lines):
                 async for line in lines:
                     event, obj = _parse(line, kind)
-                    version, failures = obj["metadata"]["resourceVersion"], 0
+                    version = obj["metadata"]["resourceVersion"]
+                    failures = 0
                     if event != "BOOKMARK":
                         yield event, obj
             if is_cheap and time.monotonic() - started > 1.0:
-                version, failures = None, 0
+                version = None
+                failures = 0
                 continue
             if is_cheap:
                 raise Unavailable(f"watch {kind}: ended immediately")
@@ -173,7 +175,8 @@ def _query(selection: Mapping[str, str], version: str) -> dict[str, str]:
 def _parse(line: bytes, kind: str) -> tuple[str, Object]:
     try:
         document = json.loads(line)
-        event, obj = document["type"], document["object"]
+        event = document["type"]
+        obj = document["object"]
     except (ValueError, KeyError, TypeError) as e:
         raise Unavailable(f"watch {kind}: received a line that is not an event") from e
     if event == "ERROR":

@@ -67,7 +67,9 @@ async def _delete(table: ExpiringTable, cleanup: Cleanup, expired: int, result: 
     try:
         # Another pass finds rows that have moved, and rows that were referenced only by rows that are now deleted.
         while expired and not deletion.skipped_locked:
-            rows_before, expired_before, deletion.rejection = deletion.rows, expired, None
+            rows_before = deletion.rows
+            expired_before = expired
+            deletion.rejection = None
             await table.delete_expired(deletion)
             is_finished = deletion.rows - rows_before >= expired and deletion.rejection is None
             expired = 0 if is_finished or deletion.skipped_locked else (await table.count_rows())[RowState.EXPIRED]

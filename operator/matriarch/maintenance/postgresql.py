@@ -101,7 +101,8 @@ class PostgresDatabase:
         return next((name or "without a name" for name in lagging), None)
 
     async def clean_up(self, cleanup: Cleanup, pace: Pace, result: TaskResult) -> None:
-        database, failure = cleanup.database or self.database, f"Cannot clean up {cleanup.label}"
+        database = cleanup.database or self.database
+        failure = f"Cannot clean up {cleanup.label}"
         await pace.proceed(f"Looking for expired rows in {cleanup.label}")
         async with contextlib.AsyncExitStack() as stack:
             session = await stack.enter_async_context(_session(self.connect_as_application, database, failure, pace))
@@ -184,7 +185,8 @@ class PostgresDatabase:
             return await audit_postgresql(reader.connection, None if self.server.databases else self.server.connect)
 
     async def _rebuild(self, reader: Reader, index: str, needed_bytes: int, pace: Pace, result: TaskResult) -> None:
-        where, free = f"{index} in {reader.database}", self.task.free_bytes
+        where = f"{index} in {reader.database}"
+        free = self.task.free_bytes
         if free is not None and free < 3 * needed_bytes:  # for the new index, its sort and its WAL
             result.log(f"Not rebuilt: {where} needs {size(3 * needed_bytes)} of free space.", "unfinished")
             return

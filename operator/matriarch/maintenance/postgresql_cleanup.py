@@ -90,7 +90,8 @@ class PostgresExpiringTable:
         return self.target.is_filtered and self.target.is_owned
 
     async def count_rows(self) -> Counter[RowState]:
-        target, activity = self.target, f"Looking for expired rows in {self.cleanup.label}"
+        target = self.target
+        activity = f"Looking for expired rows in {self.cleanup.label}"
         await self.pace.proceed(activity)
         ((partitions, pages),) = await self._fetch(BATCH_TIMEOUT, _SIZE, [target.oid])
         # A range covers these pages of every partition. A table that was just dropped has none.
@@ -125,7 +126,8 @@ class PostgresExpiringTable:
                         await self._delete_batch(rows[start : start + self.batch_size], deletion)
                         blocked = 0
                     except LOCKED:
-                        blocked, deletion.skipped_locked = blocked + 1, True
+                        blocked = blocked + 1
+                        deletion.skipped_locked = True
                 if blocked >= MAX_BLOCKED_BATCHES:
                     return
 
@@ -225,7 +227,8 @@ class PostgresExpiringTable:
 
 
 def _reference(key: ForeignKey) -> Reference:
-    child, parent = key.child.printed_name, key.parent.printed_name
+    child = key.child.printed_name
+    parent = key.parent.printed_name
     return Reference(child, quote_list(key.columns), parent, quote_list(key.parent_columns), key.on_delete)
 
 

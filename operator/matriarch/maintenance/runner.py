@@ -62,7 +62,9 @@ class Runner:
 
     async def run(self) -> list[TaskResult]:
         for name in self.task.tasks:
-            result, self.pace.activity, self.pace.paused_seconds = TaskResult(name), f"Task {name}", 0.0
+            result = TaskResult(name)
+            self.pace.activity = f"Task {name}"
+            self.pace.paused_seconds = 0.0
             self.results.append(result)
             log.info("running task %s", name)
             try:
@@ -74,7 +76,8 @@ class Runner:
         return self.results
 
     async def _run_task(self, result: TaskResult) -> None:
-        database, pace = self.database, self.pace
+        database = self.database
+        pace = self.pace
         try:
             match result.name:
                 case "cleanup" | "old-data":

@@ -108,7 +108,8 @@ class SqliteExpiringTable:
         return await self.step(prepared)
 
     def _scan(self, connection: apsw.Connection, after: Key) -> list[tuple[RowState, Key]]:
-        target, key = self.target, ", ".join(self.target.key)
+        target = self.target
+        key = ", ".join(self.target.key)
         query = f"""
             SELECT {_STATE.format(target.column)}, {key} FROM {target.table}
             WHERE {target.key_is(">") if after else "1"} ORDER BY {key} LIMIT {max(ROWS_PER_SCAN, self.batch_size)}

@@ -57,7 +57,8 @@ def disown(copy: Path) -> None:
 @contextlib.asynccontextmanager
 async def startable_by_pg_upgrade(place: TemporaryServer) -> AsyncIterator[None]:
     """Put the settings into the data directory for the block. Stop a server that a failure has left running."""
-    settings, file = await place.configure({}), place.data / "postgresql.auto.conf"
+    settings = await place.configure({})
+    file = place.data / "postgresql.auto.conf"
     del settings["config_file"]
     file.write_text("\n".join([*lines(settings), ""]))
     try:

@@ -39,7 +39,9 @@ async def upgrade_volume(task: UpgradeTask, system_identifier: str | None) -> li
     The caller holds the volume's lock. Raises Refused.
     """
     volume = Path(task.volume)
-    pgdata, work, finished = volume / "pgdata", volume / "pgdata.new", volume / f"pgdata.{RESTORED}{task.upgrade_id}"
+    pgdata = volume / "pgdata"
+    work = volume / "pgdata.new"
+    finished = volume / f"pgdata.{RESTORED}{task.upgrade_id}"
     if (finished / MARK).exists():
         return []
     async with private_server(task.source, pgdata) as original:  # never started
@@ -67,7 +69,8 @@ async def upgrade_volume(task: UpgradeTask, system_identifier: str | None) -> li
 
 def require_space(volume: Path) -> None:
     """Raise Refused unless the volume has space for a second copy of the data."""
-    needed, free = _OVERHEAD, shutil.disk_usage(volume).free
+    needed = _OVERHEAD
+    free = shutil.disk_usage(volume).free
     for path in (volume / "pgdata" / "base").glob("[0-9]*/*"):
         with contextlib.suppress(FileNotFoundError):  # During the check, the server is running.
             needed += path.stat().st_size

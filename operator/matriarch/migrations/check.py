@@ -63,7 +63,8 @@ async def check_source(copy: Copy, source: MigrationSource, options: CheckOption
             if options.new:
                 await _deploy_earlier(database, source, options, report)
         plan = await read_plan(database, source)
-        report.pending, report.findings = plan.pending, plan.findings
+        report.pending = plan.pending
+        report.findings = plan.findings
         report.warnings += plan.warnings
         report.warnings += [f"{m.name} is older than an applied migration." for m in plan.migrations if m.out_of_order]
         report.not_checked += [
@@ -99,7 +100,9 @@ async def check_command(copy: Copy, command: LocalCommand, options: CheckOptions
     async with open_database(copy.url) as database:
         if not await database.read_tables():
             report.not_checked += [_NO_ROWS, _NO_STATEMENTS]
-    tool, observer, interim = command.known, None, list[Loss]()
+    tool = command.known
+    observer = None
+    interim = list[Loss]()
     if report.backup is not None:
         if tool and tool.records_each and (histories := await find_histories(copy, tool.history_tables)):
             observer = watch_interim_columns(copy, histories, interim)

@@ -123,7 +123,8 @@ async def run(url: str, options: MigrationOptions) -> CommandOutcome:
         script += _TLS_SCRIPT.format(authority=shlex.quote(str(folder / "ca.crt")))
     (folder / "env.new").write_text(script)
     (folder / "env.new").rename(folder / "env")
-    started, ended = folder / "started", folder / "exit"
+    started = folder / "started"
+    ended = folder / "exit"
     while not (ended.exists() and (code := ended.read_text().strip())):  # noqa: ASYNC110 - written by another container
         await asyncio.sleep(POLL_INTERVAL)
     seconds = min(ended.stat().st_mtime, time.time()) - started.stat().st_mtime

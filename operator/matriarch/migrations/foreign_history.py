@@ -133,7 +133,8 @@ def _read_drizzle(history: ForeignHistory, rows: Rows, files: Files) -> None:
 
 
 def _read_flyway(history: ForeignHistory, rows: Rows, files: Files) -> None:
-    by_version, by_name = _by_version(files), {file.name: file for file in files}
+    by_version = _by_version(files)
+    by_name = {file.name: file for file in files}
     latest = {_version(row[1]) or row[3]: row for row in rows if row[2] != "SCHEMA"}
     for _, version, kind, script, checksum, success in latest.values():
         if kind == "DELETE" or (str(kind).startswith("UNDO") and success):
@@ -206,7 +207,8 @@ async def read_foreign_histories(
     """Read the history tables that may concern the database's own schema, or only the named one."""
     histories = []
     for table in tables:
-        columns, is_own = [column.name for column in table.columns], table.schema == database.schema
+        columns = [column.name for column in table.columns]
+        is_own = table.schema == database.schema
         tool = history_tool(table.name, columns)
         if only is not None:
             wanted = only == f"{table.schema}.{table.name}" or (only == table.name and (is_own or tool == "Drizzle"))
@@ -226,7 +228,8 @@ async def read_foreign_histories(
 
 async def _read_table(database: Database, source: MigrationSource, table: Table, form: _Format) -> ForeignHistory:
     history = ForeignHistory(form.tool, table.label, table.schema == database.schema)
-    columns, name = ", ".join(map(quote, form.columns.split())), quote(*filter(None, (table.schema, table.name)))
+    columns = ", ".join(map(quote, form.columns.split()))
+    name = quote(*filter(None, (table.schema, table.name)))
     try:
         rows = await database.query(f"SELECT {columns} FROM {name} ORDER BY 1")  # noqa: S608 - quoted names
     except Refused as error:  # Providers keep such tables in schemas of their own.

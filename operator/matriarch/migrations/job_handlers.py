@@ -117,7 +117,8 @@ async def _deploy(database: Database, source: MigrationSource, task: MigrateTask
     except DeployFailed as failed:
         if failed.reason in (MigrationReason.CONNECTION_LOST, MigrationReason.DATABASE_UNAVAILABLE):
             raise Unavailable(str(failed), reason=MigrationReason.CONNECTION_LOST) from failed
-        applied, error = failed.result.applied, failed
+        applied = failed.result.applied
+        error = failed
     except Refused as refused:
         error = refused
     plan = await read_plan(database, source)

@@ -88,9 +88,13 @@ def _new_required_columns(
     """Yield each NOT NULL column that ADD COLUMN or a rebuild gives no value for the existing rows."""
     filled: Sequence[str] = ()
     if (altered := statement.match(ALTER_TABLE)) and existing.contains(altered[1]):
-        table, definitions, prefix = altered[1], altered[2], "ADD (?:COLUMN )?(?:IF NOT EXISTS )?"
+        table = altered[1]
+        definitions = altered[2]
+        prefix = "ADD (?:COLUMN )?(?:IF NOT EXISTS )?"
     elif (copy := statement.match(COPY_ROWS)) and copy[2] and existing.contains(copy[4]):
-        table, filled, prefix = copy[4], parse_name(copy[2], engine), ""
+        table = copy[4]
+        filled = parse_name(copy[2], engine)
+        prefix = ""
         earlier = reversed(file[: file.index(statement)])
         created = (each.match(rf"CREATE TABLE (?:IF NOT EXISTS )?({QUALIFIED}) ?\((.*)") for each in earlier)
         definitions = next((c[2] for c in created if c and parse_name(c[1], engine) == parse_name(copy[1], engine)), "")

@@ -97,7 +97,8 @@ async def _observes_all_effects(database: Database) -> bool:
 
 async def pending_files(database: Database, source: MigrationSource, plan: Plan) -> list[MigrationFile]:
     """Return the plan's pending files as they run on this database."""
-    rows, pending = await database.read_history(HISTORY_TABLES[source.tool]), set(plan.pending)
+    rows = await database.read_history(HISTORY_TABLES[source.tool])
+    pending = set(plan.pending)
     return [file for file in select_files(source, rows or ()).files if file.name in pending]
 
 
@@ -111,7 +112,8 @@ def _compare_foreign(
     source: MigrationSource, histories: Sequence[ForeignHistory], rows: Sequence[HistoryRow], pending: Sequence[str]
 ) -> tuple[str | None, list[str]]:
     """Return why the database must be adopted first, if it must, and warnings about histories that may be unrelated."""
-    obstacle, warnings = None, []
+    obstacle = None
+    warnings = []
     for history in histories:
         recorded = unrecorded(history, rows)
         if names := [name for name in pending if name in recorded]:
@@ -127,7 +129,8 @@ def _compare_foreign(
 
 def _renamed(source: MigrationSource, pending: Sequence[MigrationFile], rows: Sequence[HistoryRow]) -> Iterator[str]:
     """Most tools identify a migration by its version, so a file with a new description must not run again."""
-    names, recorded = {file.name for file in source.files}, {row.migration_name for row in rows}
+    names = {file.name for file in source.files}
+    recorded = {row.migration_name for row in rows}
     applied = (row for row in rows if source.tool == "sql" and row.finished_at and not row.rolled_back_at)
     missing = {file_number(row.migration_name): row for row in applied if row.migration_name not in names}
     for file in pending:

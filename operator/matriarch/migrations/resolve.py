@@ -69,7 +69,8 @@ async def resolve(
     tool's history records.
     """
     source.check_engine(database.engine)
-    table, files = HISTORY_TABLES[source.tool], {file.name: file for file in source.files}
+    table = HISTORY_TABLES[source.tool]
+    files = {file.name: file for file in source.files}
     async with database.deploy_lock(Timeouts(), on_wait):
         rows = await database.read_history(table) or ()
         changes = [row for name, how in resolutions.items() for row in _resolve_one(name, files.get(name), how, rows)]
@@ -115,7 +116,8 @@ async def adopt(
     source.check_engine(database.engine)
     own_table = HISTORY_TABLES[source.tool]
     async with contextlib.nullcontext() if dry_run else database.deploy_lock(Timeouts(), on_wait):
-        rows, tables = await database.read_history(own_table) or (), await database.read_tables()
+        rows = await database.read_history(own_table) or ()
+        tables = await database.read_tables()
         if up_to is None:
             history = _choose(await read_foreign_histories(database, source, tables, only=table), source, table)
             if history.unmatched and not allow_missing:

@@ -120,11 +120,13 @@ async def restored_copy(
 
     With `record_failure`, the store records a backup that does not load as faulty.
     """
-    tracker, stop = tracker or ProgressTracker(), stop or StopFlag()
+    tracker = tracker or ProgressTracker()
+    stop = stop or StopFlag()
     opened = await asyncio.to_thread(find_trusted, store, backup, keys, allow_unencrypted, None)
     if opened.body.sqlite is not None:
         async with temporary_folder(options.scratch) as folder:
-            path, original = folder / "copy.db", folder / "original.db"
+            path = folder / "copy.db"
+            original = folder / "original.db"
             await in_thread(lambda: unpack_checked(store, opened, path, tracker, stop))
             with translate_errors(original):
                 await in_thread(lambda: shutil.copyfile(path, original))
@@ -227,7 +229,8 @@ def _choose_database(names: Sequence[str], preferred: str) -> str:
 
 
 async def _prepare(server: TemporaryServer, database: str, options: CopyOptions) -> Copy:
-    password, histories = secrets.token_hex(16), [*HISTORY_TABLES.values(), *TOOL_HISTORIES]
+    password = secrets.token_hex(16)
+    histories = [*HISTORY_TABLES.values(), *TOOL_HISTORIES]
     async with server.server.session(database, name="matriarch rehearsal") as session:
         restriction = _FORBID_FOREIGN_WRITES if options.reads_foreign_servers else _DISABLE_OTHER_WRAPPERS
         await session.execute(f"{_KEEP_PARTITION_TRIGGERS}; {restriction}")
@@ -237,7 +240,8 @@ async def _prepare(server: TemporaryServer, database: str, options: CopyOptions)
             f"ALTER ROLE {sql.quote(role)} LOGIN PASSWORD '{password}' VALID UNTIL 'infinity' CONNECTION LIMIT -1"
         )
     parameters = {name: server.server.settings[name] for name in ("host", "port")}
-    host, original = "", None
+    host = ""
+    original = None
     async with server.server.session("template1", name="matriarch rehearsal") as session:
         with contextlib.suppress(asyncpg.PostgresError):  # The comparison then saves all rows beforehand.
             await session.execute(f"CREATE DATABASE {_ORIGINAL} TEMPLATE {sql.quote(database)} STRATEGY file_copy")

@@ -71,7 +71,9 @@ async def apply_migration(
     retry = partial(
         apply_migration, database, table=table, allowance=allowance, suspected=suspected, observe_locks=observe_locks
     )
-    row, started, results = new_row(file), time.monotonic(), []
+    row = new_row(file)
+    started = time.monotonic()
+    results = []
     try:
         await database.reset_session()
         earlier = await database.read_side_effects()
@@ -132,16 +134,20 @@ def describe_failure(name: str, steps: Sequence[Step], index: int, error: StepEr
     earlier = f"The statements before line {step.line} were applied. " if index else ""
     outcome: Outcome
     if error.uncertain and is_atomic(steps):
-        outcome, remains = "Unknown", "It was either applied completely or not at all. The history shows which."
+        outcome = "Unknown"
+        remains = "It was either applied completely or not at all. The history shows which."
     elif error.uncertain:
-        outcome, remains = "Unknown", f"{earlier}It is unknown whether the step at line {step.line} was applied."
+        outcome = "Unknown"
+        remains = f"{earlier}It is unknown whether the step at line {step.line} was applied."
     elif not step.transactional:
         outcome = "Partial"
         remains = f"{earlier}The failed statement ran outside a transaction and may have left changes behind."
     elif index:
-        outcome, remains = "Partial", f"{earlier}The rest was not."
+        outcome = "Partial"
+        remains = f"{earlier}The rest was not."
     else:
-        outcome, remains = "RolledBack", "It was rolled back, and none of its statements were applied."
+        outcome = "RolledBack"
+        remains = "It was rolled back, and none of its statements were applied."
     # A timeout or a lost connection is no fault of the file. If nothing remains, the migration stays pending.
     clean = outcome == "RolledBack" or is_atomic(steps)
     needs_resolve = error.reason == MigrationReason.FAILED or not clean

@@ -20,7 +20,8 @@ def select_files(source: MigrationSource, rows: Sequence[HistoryRow]) -> Migrati
     old_rows = [row for row in rows if source.tool == "sql" and written_before_0_4(row)]
     ran_whole = {row.migration_name for row in old_rows if row.applied_steps_count}
     replaced = _replaced_by_baseline(source, {row.migration_name for row in rows if row.rolled_back_at is None})
-    files, warnings = [], list(source.warnings)
+    files = []
+    warnings = list(source.warnings)
     for file in _as_before_0_4(source, ran_whole) if old_rows else source.files:
         cause = file.ignored
         if old_rows and file.unread_before_0_4:

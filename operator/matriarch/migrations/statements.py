@@ -35,7 +35,9 @@ class Statement:
 def split_statements(sql: str, engine: Engine) -> Iterator[Statement]:
     pieces: list[str] = []
     start: int | None = None
-    line, counted, depth = 1, 0, 0
+    line = 1
+    counted = 0
+    depth = 0
     for kind, begin, end in tokens.scan(sql, engine):
         token = sql[begin:end]
         if kind == "end" or (kind == "sign" and token == ";" and depth <= 0):  # noqa: S105 - not a password
@@ -44,9 +46,12 @@ def split_statements(sql: str, engine: Engine) -> Iterator[Statement]:
                 pieces.append(";")
                 continue
             if start is not None:
-                line, counted = line + sql.count("\n", counted, start), start
+                line = line + sql.count("\n", counted, start)
+                counted = start
                 yield Statement(line, sql[start:begin], code)
-            pieces, start, depth = [], None, 0
+            pieces = []
+            start = None
+            depth = 0
             continue
         if start is None and kind != "comment" and token.strip():
             start = end - len(token.lstrip())

@@ -43,7 +43,8 @@ async def serve(settings: Settings, engine: Engine) -> None:
     history = HistoryStore(settings.history_path)
     certificates = Certificates(Path(config.tls_directory))
     routes = Routes(settings, engine, history, certificates)
-    plain, protected = HttpServer(routes.plain), HttpServer(routes.protected)
+    plain = HttpServer(routes.plain)
+    protected = HttpServer(routes.protected)
 
     async def reload_settings() -> None:
         settings.reload()

@@ -45,7 +45,8 @@ def to_array(element: ColumnType, convert: Callable[[Value], str], value: Value)
 
 def _json_elements(text: str, count: int) -> list[str]:
     """Return the elements of a valid JSON array as they are written."""
-    elements, end = [], 0
+    elements = []
+    end = 0
     for _ in range(count):
         separator = _SEPARATOR.match(text, end)
         assert separator is not None

@@ -77,7 +77,8 @@ class Check:
 
     async def _check_batches(self, table: TableResult, *, encode: bool) -> AsyncIterator[tuple[Row, list[bytes]]]:
         """Yield the first row of each checked batch and, if `encode` is set, the lines to send."""
-        plan, selected = table.plan, table.plan.selected_columns
+        plan = table.plan
+        selected = table.plan.selected_columns
         dates = {name: DateSurvey(each.type) for name, each in plan.columns.items() if each.type.name in DATETIME_TYPES}
         for batch in plan.read_batches(self.source, _BATCH_BYTES if plan.is_parsed_by_server else load.BATCH_BYTES):
             values = dict(zip(selected, zip(*batch, strict=True), strict=False))
@@ -136,7 +137,8 @@ class Check:
 
     async def _check_column(self, table: TableResult, name: str, batch: _Columns) -> tuple[_Texts, _Texts]:
         """Return one column's texts to send, and those that PostgreSQL will print. A rejected value becomes None."""
-        column, values = table.plan.columns[name], batch[name]
+        column = table.plan.columns[name]
+        values = batch[name]
         report = partial(self._report_value, table.plan, name, batch)
         texts: _Texts
         if isinstance(values[0], LargeValue):
@@ -202,7 +204,8 @@ class Check:
 
 
 def _convert_each(kind: ColumnType, values: Sequence[Value | None], report: _Report) -> Iterator[str | None]:
-    convert_exactly, convert = converter_for(kind.without_rounding()), converter_for(kind)
+    convert_exactly = converter_for(kind.without_rounding())
+    convert = converter_for(kind)
     for position, value in enumerate(values):
         text = None
         if value is not None:

@@ -28,12 +28,14 @@ Converter = Callable[[Value], str]
 _INTEGER = re.compile(r"0|-?[1-9][0-9]{0,30}")
 _ROUNDING = Context(prec=MAX_PREC, rounding=ROUND_HALF_UP)  # as PostgreSQL rounds a numeric
 _ZONED_TYPES = ("timestamptz", "timetz", "tstzrange", "tstzmultirange")
-_TRUE, _FALSE = (1, "1", "t", "true", "y", "yes", "on"), (0, "0", "f", "false", "n", "no", "off")
+_TRUE = (1, "1", "t", "true", "y", "yes", "on")
+_FALSE = (0, "0", "f", "false", "n", "no", "off")
 _BOOLEANS: dict[object, str] = dict.fromkeys(_TRUE, "t") | dict.fromkeys(_FALSE, "f")
 
 
 def converter_for(target: ColumnType) -> Converter:
-    convert, zone = _type_converter(target), target.rules.zone
+    convert = _type_converter(target)
+    zone = target.rules.zone
     if zone and zone.key != "UTC" and target.name != "timestamptz" and (target.element or target).name in _ZONED_TYPES:
         return lambda value: _require_offsets(convert(value))
     return convert
@@ -47,7 +49,9 @@ def _require_offsets(text: str) -> str:
 
 
 def _type_converter(target: ColumnType) -> Converter:
-    name, modifier, rounding = target.name, target.modifier, target.rules.rounding
+    name = target.name
+    modifier = target.modifier
+    rounding = target.rules.rounding
     if name in INTEGER_BITS:
         return _integer_converter(INTEGER_BITS[name], rounding=rounding)
     if name in DATETIME_TYPES:
@@ -131,7 +135,8 @@ def _to_bytea(value: Value) -> str:
 
 
 def _integer_converter(bits: int, *, rounding: bool) -> Converter:
-    lowest, highest = -(1 << bits - 1), (1 << bits - 1) - 1
+    lowest = -(1 << bits - 1)
+    highest = (1 << bits - 1) - 1
 
     def convert(value: Value) -> str:
         number = value if type(value) is int else _whole_number(value, rounding=rounding)

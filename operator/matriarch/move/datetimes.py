@@ -58,7 +58,8 @@ class _TimeReader:
         self._type_name = target.name
         self._digits = 6 if target.modifier < 0 else target.modifier
         self._step: int = 10 ** (6 - self._digits)  # in microseconds
-        self._unit, self._rounding = target.rules.unit, target.rules.rounding
+        self._unit = target.rules.unit
+        self._rounding = target.rules.rounding
         self._zone = target.rules.zone if target.name == "timestamptz" else None
         self._calendar_zone = target.rules.zone
 
@@ -87,7 +88,8 @@ class _TimeReader:
                 local = datetime.fromisoformat(f"{day} {time}").replace(tzinfo=UTC).astimezone(self._calendar_zone)
             except OverflowError:
                 raise _out_of_range() from None
-            day, time = local.date().isoformat(), local.time().isoformat()
+            day = local.date().isoformat()
+            time = local.time().isoformat()
         if time != "00:00:00":
             self._require_rounding(value, "a date column would lose the time of day")
         return day
@@ -166,7 +168,8 @@ def convert_uniform(target: ColumnType, stored_as: type, values: Sequence[Any]) 
         return map(_from_milliseconds, values) if min(values) in valid and max(values) in valid else None
     if stored_as is not str:
         return None
-    joined, count = "\n".join([*values, ""]), len(values)
+    joined = "\n".join([*values, ""])
+    count = len(values)
     if joined.translate(_DIGITS_TO_ZERO) != f"{_ADAPTER_FORM}\n" * count or joined.count("+00:00") != count:
         return None
     try:

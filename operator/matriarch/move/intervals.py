@@ -76,7 +76,8 @@ def length_in_seconds(text: str) -> Fraction:
     if text.startswith("p"):
         date, _, time = text[1:].partition("t")
         text = re.sub(r"^(\d+)-(\d+)-(\d+)$", r"\1y\2m\3d", date).replace("m", "mon") + time
-    total, position = Fraction(0), 0
+    total = Fraction(0)
+    position = 0
     while position < len(text):
         field = _FIELD.match(text, position)
         if field is None:

@@ -39,7 +39,8 @@ async def check_large_value(session: Session, kind: ColumnType, value: LargeValu
     """Return the digest of what PostgreSQL must store, and whether jsonb drops a key. Raises ConversionError."""
     if kind.name in JSON_TYPES:
         return await _parse_json(session, kind, value)
-    digest, size = hashlib.sha256(), 0
+    digest = hashlib.sha256()
+    size = 0
     for piece in value.pieces() if kind.name == "bytea" else map(str.encode, _text_pieces(value)):
         digest.update(piece)
         size += len(piece)

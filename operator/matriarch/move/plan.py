@@ -223,7 +223,8 @@ def _match_columns(
 
 
 def _apply_rules(column: TargetColumn, source: SourceTable, name: str, options: Options) -> TargetColumn:
-    kind, place = column.type, f"{source.name}.{name}"
+    kind = column.type
+    place = f"{source.name}.{name}"
     type_name = (kind.element or kind).name
     unit = options.units.get(place)
     if unit and (not kind.takes_unit or (unit is Unit.JULIAN_DAYS and type_name == "interval")):

@@ -222,7 +222,8 @@ class _Move:
 
     async def _compare_existing_rows(self, table: TableResult) -> bool:
         """Return whether the target's table equals the source's, and report it if not."""
-        plan, expected = table.plan, table.checksum
+        plan = table.plan
+        expected = table.checksum
         found = await target.read_checksum(self.session, plan.target, plan.columns.values(), table.digests)
         if found == expected:
             return True

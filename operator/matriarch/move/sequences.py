@@ -72,7 +72,8 @@ def _columns(plans: Sequence[TablePlan]) -> Iterator[MovedColumn]:
 
 def _likeness(sequence: SequenceFacts, column: MovedColumn) -> tuple[int, int, bool]:
     """Rank a column by its table's name, by its own, and by being a key, as the one that a sequence numbers."""
-    name, table = sequence.name.lower(), column.table.target
+    name = sequence.name.lower()
+    table = column.table.target
     stem = table.name.lower().removesuffix("s")
     is_key = [column.target.name] in map(list, table.unique_keys)
     if stem not in name:
@@ -84,6 +85,7 @@ def _advice(sequence: SequenceFacts, column: MovedColumn | None) -> str:
     call = f"SELECT setval({literal(sequence.identifier)}"
     if column is None:
         return f"with the last number that it gave out as N, run: {call}, N);"
-    table, name = column.table.target, column.target.name
+    table = column.table.target
+    name = column.target.name
     last = f"{'max' if sequence.increment > 0 else 'min'}({quote(name)})::bigint"
     return f"if it numbers {table.name}.{name}, run: {call}, {last}) FROM {table.identifier};"

@@ -222,7 +222,8 @@ class Source:
         is_large = {name: f"octet_length({quote(name)}) > {_LARGE_BYTES}" for name in deferred}
         values = [f"iif({is_large.get(name, 0)}, NULL, {quote(name)})" for name in columns]
         classes = [f"iif({is_large[name]}, typeof({quote(name)}), NULL)" for name in deferred]
-        locator, width = _locator(table), len(columns) + 1
+        locator = _locator(table)
+        width = len(columns) + 1
         clauses = f"FROM {quote(table.name)} NOT INDEXED"
         for row in self._select([*values, size, *classes, *locator], clauses, offset=offset):
             result = list(row[:width])
@@ -340,7 +341,8 @@ def _batches(rows: Iterator[Row], batch_bytes: int) -> Iterator[list[Row]]:
                 yield batch[:-1]
                 batch = [row]
             yield batch
-            batch, total = [], 0
+            batch = []
+            total = 0
     if batch:
         yield batch
 

@@ -67,9 +67,11 @@ def _compare(kind: ColumnType, sent: str, stored: str) -> bool:
         return True  # An overflow is an error, so the source has the same word.
     if kind.name == "tsvector" and set(sent.replace("'", "").split()) == set(stored.replace("'", "").split()):
         return True  # It is a set, so a repeated word adds nothing.
-    ours, theirs = _tokens(sent), _tokens(stored)
+    ours = _tokens(sent)
+    theirs = _tokens(stored)
     if kind.name in _UNORDERED:
-        ours, theirs = sorted(ours, key=str), sorted(theirs, key=str)
+        ours = sorted(ours, key=str)
+        theirs = sorted(theirs, key=str)
     return all(one == other or _is_same_real(one, other) for one, other in zip(ours, theirs, strict=True))
 
 

@@ -85,7 +85,8 @@ class ValueDigest:
 async def read_tables(session: Session, schema: str) -> list[TargetTable]:
     tables = await catalog.read_tables(session, f"{USER_TABLE} AND n.nspname = $1 AND NOT c.relispartition", schema)
     oids = [table.oid for table in tables]
-    keys, uses = await read_keys(session, oids), await read_sequence_uses(session, oids)
+    keys = await read_keys(session, oids)
+    uses = await read_sequence_uses(session, oids)
     triggers = {row["oid"]: row for row in await session.fetch(_TRIGGERS, oids)}
     declared = {(column.type_oid, column.modifier) for table in tables for column in table.columns}
     types = {each: await _read_type(session, *each) for each in declared}

@@ -104,7 +104,8 @@ async def names(session: Session, query: str, *arguments: object) -> list[str]:
 async def read_tables(session: Session) -> list[ImportedTable]:
     """Return the tables, the largest first."""
     tables = await catalog.read_tables(session, STORES_ROWS)
-    sizes, keys = await catalog.read_sizes(session, tables), await read_keys(session, (table.oid for table in tables))
+    sizes = await catalog.read_sizes(session, tables)
+    keys = await read_keys(session, (table.oid for table in tables))
     binary_types = await session.fetchval(f"SELECT '{_BINARY_TYPES}'::regtype[]::oid[]")
     return [
         ImportedTable(

@@ -72,9 +72,12 @@ def definitions(dump: bytes, renamed_roles: Mapping[str, str], left_out: Collect
 
     found: list[Definition] = []
     omitted: dict[str, bool] = {}  # by the number of the entry
-    name, is_omitted, is_optional = "", False, False
+    name = ""
+    is_omitted = False
+    is_optional = False
     for statement in Statements([dump]):
-        sql, comments = statement.portable().sql.decode(), statement.comments.decode()
+        sql = statement.portable().sql.decode()
+        comments = statement.comments.decode()
         for number, catalog, oid, parent in _ENTRY.findall(comments):
             is_omitted = omitted[number] = (int(catalog) << 32 | int(oid)) in left_out or omitted.get(parent, False)
             is_optional = catalog == "0" and bool(parent) and parent not in omitted
@@ -115,7 +118,8 @@ async def dump_schema(run: ImportRun, *options: str) -> list[list[Definition]]:
 
 
 async def _pg_dump(run: ImportRun, *options: str) -> bytes:
-    source, stop = run.source, StopFlag()
+    source = run.source
+    stop = StopFlag()
     server = replace(source.server, parameters={"role": "none", **DUMP_SETTINGS})
     conninfo, environment = server.libpq(source.database, name=WORKER)
     arguments = [

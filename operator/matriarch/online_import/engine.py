@@ -84,8 +84,10 @@ class Importer:
         confirm_definitions: Callable[[str], None] | None = None,
     ) -> None:
         self._servers = {"source": source, "target": target}
-        self._options, self._tracker = options or Options(), tracker or ProgressTracker()
-        self._router, self._confirm = router, confirm or _refuse_consent
+        self._options = options or Options()
+        self._tracker = tracker or ProgressTracker()
+        self._router = router
+        self._confirm = confirm or _refuse_consent
         self._confirm_definitions = confirm_definitions or self._confirm
 
     async def check(self) -> CheckReport:
@@ -183,7 +185,8 @@ class Importer:
 
     async def enforce_wal_cap(self) -> bool:
         """Drop a slot that retains more WAL than the cap, and return whether one was. Skip an unreachable side."""
-        cap, dropped = self._options.max_retained_bytes, False
+        cap = self._options.max_retained_bytes
+        dropped = False
         if cap is None:
             return False
         for name in _SIDES:
@@ -289,7 +292,8 @@ class Importer:
 
     async def _end(self, phase: Phase) -> ImportStatus:
         async with contextlib.AsyncExitStack() as stack:
-            sides, errors = {}, {}
+            sides = {}
+            errors = {}
             for name in _SIDES:
                 try:
                     sides[name] = await stack.enter_async_context(self._one(name))

@@ -105,7 +105,8 @@ async def wait_for_writers(side: Side, deadline: float) -> float:
 @asynccontextmanager
 async def writes_held(side: Side, timeout: float) -> AsyncIterator[float]:
     """Open a transaction during which no write is in progress. Yield the time since which writers have waited."""
-    deadline, limit = time.monotonic() + timeout, 0.05
+    deadline = time.monotonic() + timeout
+    limit = 0.05
     while True:
         await wait_for_writers(side, deadline)
         began = time.monotonic()
@@ -161,7 +162,8 @@ async def confirm_closed(side: Side) -> None:
         SELECT backend_xid::text, pid {_CLIENTS} AND backend_xid IS NOT NULL
         UNION ALL SELECT transaction::text, NULL FROM pg_prepared_xacts WHERE database = current_database()
     """
-    deadline, running = time.monotonic() + 2, set(map(tuple, await side.session.fetch(query)))
+    deadline = time.monotonic() + 2
+    running = set(map(tuple, await side.session.fetch(query)))
     while running:
         if time.monotonic() > deadline:
             raise side.blocked_by(pid for _, pid in running)

@@ -75,7 +75,8 @@ async def set_identities(run: ImportRun, side: Side) -> None:
 
 async def try_identities(run: ImportRun, timeout: float) -> None:
     """Set the identities on both sides, and record the tables that stay locked. Each gets at least one attempt."""
-    deadline, pending = time.monotonic() + timeout, []
+    deadline = time.monotonic() + timeout
+    pending = []
     for side in (run.live, run.follower):
         for table, identity in await _plan_identities(run, side):
             try:
@@ -98,7 +99,8 @@ async def require_identities(run: ImportRun) -> None:
 
 async def _plan_identities(run: ImportRun, side: Side) -> list[tuple[ImportedTable, str]]:
     """Return the changes to make, after storing the original identities."""
-    state, changes = run.state, []
+    state = run.state
+    changes = []
     tables = [table for table in await read_tables(side.session) if state.replicates(table)]
     if keyless := {table.identifier: table.replica_identity for table in tables if table.needs_identity}:
         state.replica_identities = keyless | state.replica_identities
@@ -115,7 +117,8 @@ async def _plan_identities(run: ImportRun, side: Side) -> list[tuple[ImportedTab
 
 
 async def restore_identities(side: Side, state: State, timeout: float) -> None:
-    session, lost_keys = side.session, []
+    session = side.session
+    lost_keys = []
     if await session.fetchval("SELECT to_regclass('matriarch_import.lost_keys') IS NOT NULL"):
         await session.execute("DROP FUNCTION IF EXISTS matriarch_import.keep_writable CASCADE")
         lost_keys = await names(session, "TABLE matriarch_import.lost_keys")

@@ -40,7 +40,8 @@ _FREE_SLOTS = "SELECT current_setting('max_replication_slots')::int - count(*) F
 
 
 async def can_resume(run: ImportRun) -> bool:
-    link, state = ReplicationLink(run, "source"), run.state
+    link = ReplicationLink(run, "source")
+    state = run.state
     return bool(
         await slot_usage(run.source, link.name)
         and await run.target.session.fetchval("SELECT bool_or(copied AND size > 0) FROM matriarch_import.tables")
@@ -52,7 +53,8 @@ async def can_resume(run: ImportRun) -> bool:
 
 async def _can_synchronize(run: ImportRun) -> bool:
     """The tables of the pause stay at the lost snapshot, so a foreign key between them and others might not hold."""
-    paused, unfinished = set(run.state.paused_tables), await names(run.target.session, _UNFINISHED)
+    paused = set(run.state.paused_tables)
+    unfinished = await names(run.target.session, _UNFINISHED)
     if not (paused and unfinished):
         return True
     keys = await read_foreign_keys(run.source.session, "true")
@@ -62,7 +64,10 @@ async def _can_synchronize(run: ImportRun) -> bool:
 
 async def copy_from_start(run: ImportRun) -> None:
     """Discard any earlier copy, and copy the tables and their rows."""
-    source, target, state, link = run.source, run.target, run.state, ReplicationLink(run, "source")
+    source = run.source
+    target = run.target
+    state = run.state
+    link = ReplicationLink(run, "source")
     run.tracker.step("schema")
     state.schema_digest = state.verified_at = None
     state.pending_identities = []
@@ -91,7 +96,8 @@ async def copy_from_start(run: ImportRun) -> None:
                 "INSERT INTO matriarch_import.tables VALUES ($1, $2, $3, false)",
                 [(table.identifier, table.size, table.estimated_rows or 0) for table in tables],
             )
-            state.schema_digest, state.copy_started = digest, time.time()
+            state.schema_digest = digest
+            state.copy_started = time.time()
             await write_state(target, state)
         run.tracker.step("copy", bytes_total=sum(table.size for table in tables), tables_total=len(tables))
         pending = iter(sorted(tables, key=state.replicates))  # An interrupted copy can finish only replicated tables.
@@ -102,7 +108,8 @@ async def copy_from_start(run: ImportRun) -> None:
 
 async def complete_copy(run: ImportRun) -> None:
     """Build the indexes and constraints, and subscribe. Every step can be repeated."""
-    state, link = run.state, ReplicationLink(run, "source")
+    state = run.state
+    link = ReplicationLink(run, "source")
     run.tracker.step("indexes")
     await schema.run_pending(run, "index")
     await schema.run_pending(run, "identity")
@@ -198,9 +205,12 @@ async def _synchronize(run: ImportRun, link: ReplicationLink, unfinished: Sequen
     await link.alter("REFRESH PUBLICATION WITH (copy_data = true)")
     waiting = "SELECT count(*) FROM pg_subscription_rel WHERE srsubid = $1 AND srsubstate <> 'r'"
     working = "SELECT pid FROM pg_stat_subscription WHERE subid = $1 AND relid IS NOT NULL"
-    progressed, workers, errors = time.monotonic(), set[str](), await link.errors()
+    progressed = time.monotonic()
+    workers = set[str]()
+    errors = await link.errors()
     while left := await session.fetchval(waiting, oid):
-        before, workers = workers, set(await names(session, working, oid))
+        before = workers
+        workers = set(await names(session, working, oid))
         if before & workers or run.tracker.tables_done != len(tables) - left:
             progressed = time.monotonic()
         run.tracker.tables_done = len(tables) - left

@@ -64,14 +64,19 @@ _PRIVILEGED_LOGINS = f"""{_LOGINS} AND NOT rolsuper AND (
 
 async def compare_logins(run: ImportRun) -> list[Finding]:
     """Name every difference. Call this after `copy_roles`, when the target has the schema."""
-    source, target, renamed = run.source, run.target, run.state.renamed_roles
+    source = run.source
+    target = run.target
+    renamed = run.state.renamed_roles
     on_source, on_target = await together(read_roles(source), read_roles(target))
     used = await used_roles(run, on_source)
     admitted = on_source.keys() & await names(source.session, _LOGINS)
     privileged = await _privileged_logins(target, on_target)
-    found, missing, logins = [], [], {}
+    found = []
+    missing = []
+    logins = {}
     for name in sorted(admitted):
-        old, new = on_source[name], on_target.get(renamed.get(name, name))
+        old = on_source[name]
+        new = on_target.get(renamed.get(name, name))
         if old.is_service and name != source.login:
             continue
         if new is None or not new.login:
@@ -89,9 +94,11 @@ async def compare_logins(run: ImportRun) -> list[Finding]:
     fix = "Create those that the application needs."
     found += about(Finding("warning", "MissingLogins", "These roles can log in only to the source", fix), missing)
     extra = sorted(privileged - admitted - {target.login, *renamed.values()})
-    message, fix = "These logins have access only on the target", "Disable those that should have none."
+    message = "These logins have access only on the target"
+    fix = "Disable those that should have none."
     found += about(Finding("warning", "ExtraLogins", message, fix), extra)
-    message, fix = "These logins have no password on the target", "Set one before the cut-over."
+    message = "These logins have no password on the target"
+    fix = "Set one before the cut-over."
     found += about(Finding("warning", "NoPassword", message, fix), run.state.roles_without_password)
     return found + await _compare_settings(run, logins)
 
@@ -129,8 +136,10 @@ def _changed_privileges(old: Privileges, new: Privileges) -> list[str]:
 
 
 async def _compare_settings(run: ImportRun, logins: Mapping[str, str]) -> list[Finding]:
-    source, target = run.source, run.target
-    ours, theirs = await _stored_settings(run, source), await _stored_settings(run, target)
+    source = run.source
+    target = run.target
+    ours = await _stored_settings(run, source)
+    theirs = await _stored_settings(run, target)
     old_defaults, new_defaults = await together(server_defaults(source), server_defaults(target))
     restricted = await names(target.session, "SELECT name FROM pg_settings WHERE context <> 'user'")
     changes = defaultdict(list)
@@ -138,12 +147,14 @@ async def _compare_settings(run: ImportRun, logins: Mapping[str, str]) -> list[F
         old = {each.name: each.value for each in ours if each.role in ("", login)}
         new = {each.name: each.value for each in theirs if each.role in ("", counterpart)}
         for name in sorted(old.keys() | new.keys() | (old_defaults.keys() & new_defaults.keys())):
-            before, after = (old_defaults | old).get(name, "the default"), (new_defaults | new).get(name, "the default")
+            before = (old_defaults | old).get(name, "the default")
+            after = (new_defaults | new).get(name, "the default")
             if not same_value(run.state.renamed_roles.get(before, before) if name == "role" else before, after):
                 changes[name, before, after, name in old].append(counterpart)
     found = []
     for (name, before, after, was_stored), roles in changes.items():
-        message, fix = f"For {', '.join(dict.fromkeys(roles))}, {name} changes", ""
+        message = f"For {', '.join(dict.fromkeys(roles))}, {name} changes"
+        fix = ""
         is_lost = was_stored and name not in restricted
         if "." not in name:  # An application's own variable may hold a secret.
             message += f" from {before} to {after}"

@@ -107,7 +107,8 @@ async def copy_paused(run: ImportRun, paused: Sequence[PausedRows], *, is_final:
             for rows in reversed(ordered):
                 await writer.execute(f"DELETE FROM {rows.sql}")
             for rows in ordered:
-                table, query = rows.table, f"SELECT {quote_list(rows.table.copied_columns)} FROM {rows.sql}"
+                table = rows.table
+                query = f"SELECT {quote_list(rows.table.copied_columns)} FROM {rows.sql}"
                 await writer.execute(_AS_OWNER, table.identifier)
                 await copy_rows(reader, writer, (table.schema, table.name), table.copied_columns, query=query)
                 await writer.execute("SET LOCAL ROLE NONE")

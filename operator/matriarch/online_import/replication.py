@@ -47,7 +47,9 @@ class ReplicationLink:
         self.publisher, self.subscriber = (run.source, run.target) if forward else (run.target, run.source)
         self.name = link_name(run.state, publisher)
         self._conninfo = run.options.source_conninfo if forward else run.options.target_conninfo
-        self._run, self._timeout, self._tracker = run, run.options.timeout, run.tracker
+        self._run = run
+        self._timeout = run.options.timeout
+        self._tracker = run.tracker
 
     async def published(self) -> set[str]:
         query = "SELECT schemaname, tablename FROM pg_publication_tables WHERE pubname = $1"
@@ -56,10 +58,12 @@ class ReplicationLink:
 
     async def publish(self, tables: Iterable[str]) -> None:
         """Make the publication list exactly these tables, and the marker."""
-        session, name = self.publisher.session, quote(self.name)
+        session = self.publisher.session
+        name = quote(self.name)
         if not await replication.has_publication(session, self.name):
             await session.execute(f"CREATE PUBLICATION {name} FOR TABLE matriarch_import.marker")
-        desired, present = set(tables), await self.published()
+        desired = set(tables)
+        present = await self.published()
         for table in sorted(desired ^ present):  # One lock at a time cannot deadlock with the application.
             action = "ADD" if table in desired else "DROP"
             await session.execute(
@@ -68,7 +72,8 @@ class ReplicationLink:
 
     async def subscribe(self) -> None:
         """Create the subscription, disabled."""
-        subscriber, session = self.subscriber, self.subscriber.session
+        subscriber = self.subscriber
+        session = self.subscriber.session
         # With synchronous replicas, the slot must not advance past what a promoted replica would have.
         synchronous = "on" if await session.fetchval("SHOW synchronous_standby_names") else "off"
         options = f"create_slot = false, enabled = false, copy_data = false, synchronous_commit = {synchronous}"
@@ -128,7 +133,9 @@ class ReplicationLink:
 
     async def wait_until(self, query: str) -> None:
         """Poll the subscriber until `query` is true. Raise if replication fails or makes no progress."""
-        session, position, errors = self.subscriber.session, 0, None
+        session = self.subscriber.session
+        position = 0
+        errors = None
         began = progressed = inspected = time.monotonic()
         while not await session.fetchval(query):
             now = time.monotonic()
@@ -143,7 +150,8 @@ class ReplicationLink:
                 "SELECT received_lsn FROM pg_stat_subscription WHERE subname = $1 AND relid IS NULL", self.name
             )
             if received and received > position:
-                position, progressed = received, now
+                position = received
+                progressed = now
             errors = await self.errors() if errors is None else errors
             if now - progressed > self._timeout or (now - progressed > 5 and await self.errors() > errors + 2):
                 raise self.stalled()

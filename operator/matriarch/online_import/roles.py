@@ -91,7 +91,8 @@ async def read_roles(side: Side) -> dict[str, ServerRole]:
 async def renamed_roles(source: Side, target: Side, owner: str | None) -> dict[str, str]:
     """Map the source's owner to the target's, if that is an ordinary role that the source database does not use."""
     owner = owner or target.owner
-    on_source, on_target = (await read_roles(source)).get(owner), (await read_roles(target)).get(owner)
+    on_source = (await read_roles(source)).get(owner)
+    on_target = (await read_roles(target)).get(owner)
     if on_target is None or on_target.superuser or (on_source and on_source.referenced):
         return {}
     return dict.fromkeys([source.owner] if source.superuser else [source.owner, source.login], owner)
@@ -121,12 +122,15 @@ def _reachable(start: set[str], edges: list[tuple[str, str]]) -> set[str]:
 
 async def copy_roles(run: ImportRun) -> None:
     """Create missing roles and update those created earlier. What the target refuses becomes a warning."""
-    source, target, state = run.source, run.target, run.state
+    source = run.source
+    target = run.target
+    state = run.state
     on_source = await read_roles(source)
     roles = await used_roles(run, on_source) | {
         name: on_source[name] for name in on_source.keys() & state.created_roles
     }
-    existing, passwords = await read_roles(target), await _verifiers(run)
+    existing = await read_roles(target)
+    passwords = await _verifiers(run)
     state.warnings = []
     if await target.session.fetchval("SELECT rolsuper OR rolcreaterole FROM pg_roles WHERE rolname = current_user"):
         state.created_roles = sorted({*state.created_roles, *(roles.keys() - existing.keys())})
@@ -159,7 +163,8 @@ async def copy_roles(run: ImportRun) -> None:
 async def _find_missing_passwords(
     run: ImportRun, roles: dict[str, ServerRole], existing: dict[str, ServerRole], passwords: dict[str, str]
 ) -> None:
-    state, target = run.state, run.target
+    state = run.state
+    target = run.target
     logins = {
         each for name, role in roles.items() if role.login for each in (name, state.renamed_roles.get(name, name))
     }
@@ -220,7 +225,8 @@ async def _verifiers(run: ImportRun) -> dict[str, str]:
 async def _copy_memberships(run: ImportRun, roles: dict[str, ServerRole], ordinary: dict[str, ServerRole]) -> None:
     renamed = run.state.renamed_roles
     allowed = _SAFE_GROUPS | ({renamed.get(name, name) for name in roles} & ordinary.keys())
-    granted, earlier = set[tuple[str, str]](), run.state.copied.get("memberships", [])
+    granted = set[tuple[str, str]]()
+    earlier = run.state.copied.get("memberships", [])
     for name, role in roles.items():
         member = renamed.get(name, name)
         if member not in ordinary:
@@ -239,7 +245,8 @@ async def _copy_memberships(run: ImportRun, roles: dict[str, ServerRole], ordina
 
 
 async def _copy_database_grants(run: ImportRun, counterparts: dict[str, set[str]]) -> None:
-    source, database = run.source, quote(run.target.database)
+    source = run.source
+    database = quote(run.target.database)
     properties = await read_properties(source.session, source.database, version=source.major * 10000)
     owner = run.state.renamed_roles.get(source.owner, source.owner)
     if owner != run.target.owner:

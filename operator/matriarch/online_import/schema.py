@@ -95,7 +95,8 @@ async def prepare_schemas(run: ImportRun) -> None:
 
 async def _copy_public_schema(run: ImportRun) -> None:
     """Grant what the source grants. pg_dump writes only the changes from a default that PostgreSQL 15 changed."""
-    session, grants = run.target.session, await read_grants(run.source.session, ON_SCHEMAS, "nspname = 'public'")
+    session = run.target.session
+    grants = await read_grants(run.source.session, ON_SCHEMAS, "nspname = 'public'")
     if not grants:
         return
     roles = await names(session, "SELECT rolname FROM pg_roles")
@@ -135,7 +136,8 @@ async def refresh_views(run: ImportRun) -> None:
             if not relation.owned:
                 run.state.warnings.append(f"Only {relation.owner} can refresh {view} on the {run.follower.name}.")
                 continue
-            of_owner, refresh = settings.of_roles(relation.owner), f"REFRESH MATERIALIZED VIEW {view}"
+            of_owner = settings.of_roles(relation.owner)
+            refresh = f"REFRESH MATERIALIZED VIEW {view}"
             setup = f"{ALLOW_VIEWS} {adopt_sql(of_owner)}"
             try:
                 await session.execute(f"{setup} {refresh}")

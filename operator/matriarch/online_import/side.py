@@ -106,7 +106,8 @@ class Side:
 
     async def alter_table(self, table: str, statement: str, timeout: float, *, blocks_reads: bool = True) -> None:
         """Run DDL on a table that is in use. The application's statements queue behind it only briefly."""
-        deadline, wait_ms = time.monotonic() + timeout, 10
+        deadline = time.monotonic() + timeout
+        wait_ms = 10
         while True:
             try:
                 # The first lock blocks no reader or writer. Its longer wait makes autovacuum yield.

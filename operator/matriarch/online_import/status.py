@@ -45,7 +45,8 @@ _SETTLED = (Phase.FOLLOWING, Phase.COPIED, Phase.CUT_OVER, Phase.ROLLED_BACK)
 
 
 async def read_status(run: ImportRun) -> ImportStatus:
-    state, problems = run.state, []
+    state = run.state
+    problems = []
     writable = None if await guard.is_closed(run.live) else state.live
     slot = await slot_usage(run.live, link_name(state, state.live))
     tables = () if state.phase in ENDED else await _table_progress(run.target)
@@ -121,7 +122,8 @@ async def _changed_tables(run: ImportRun) -> list[Finding]:
     if added := [str(table) for table in tables if run.state.replicates(table)]:
         fix = "Run `start` to copy again." if run.state.live == "source" else "They prevent a rollback."
         return [Finding("obstacle", DIFFERS, f"These tables are not replicated: {format_names(added)}.", fix)]
-    source, target = await _columns(run.source), await _columns(run.target)
+    source = await _columns(run.source)
+    target = await _columns(run.target)
     return [
         Finding("obstacle", DIFFERS, f"Only the {name} has {format_names(found)}.", "Make the change on both sides.")
         for name, found in (("source", _only_in(source, target)), ("target", _only_in(target, source)))

@@ -38,7 +38,8 @@ _LONGEST_CLOSURE = 15.0  # Seconds after which an online switch gives up. A paus
 
 
 async def switch(run: ImportRun) -> None:
-    state, old = run.state, run.live
+    state = run.state
+    old = run.live
     versions = await _prepare(run)
     paused = await paused_tables.read_paused(run)
     _, copy_seconds = await paused_tables.estimate(old, (rows.table for rows in paused))
@@ -84,7 +85,8 @@ async def settle(run: ImportRun) -> None:
 
 async def _prepare(run: ImportRun) -> tuple[list[str], list[str]]:
     """Do the slow work. Return the versions of the tables and of the catalogs that were verified."""
-    state, sides = run.state, (run.live, run.follower)
+    state = run.state
+    sides = (run.live, run.follower)
     run.tracker.step("prepare")
     await identities.require_identities(run)
     if not state.offline:
@@ -131,7 +133,8 @@ async def _prepare_way_back(run: ImportRun) -> None:
 
 async def _catch_up(run: ImportRun, link: ReplicationLink) -> None:
     run.tracker.step("catch up")
-    shortest, deadline = float("inf"), time.monotonic() + run.options.timeout
+    shortest = float("inf")
+    deadline = time.monotonic() + run.options.timeout
     while time.monotonic() < deadline:
         await guard.wait_for_writers(run.live, time.monotonic() + run.options.timeout)
         began = time.monotonic()
@@ -139,7 +142,8 @@ async def _catch_up(run: ImportRun, link: ReplicationLink) -> None:
         if (lag := time.monotonic() - began) < _SHORT_LAG:
             return
         if lag < 0.9 * shortest:
-            shortest, deadline = lag, time.monotonic() + run.options.timeout
+            shortest = lag
+            deadline = time.monotonic() + run.options.timeout
     raise Refused(
         f"The {run.follower.name} stays {shortest:.1f} s or more behind. Try again when the application writes less.",
         reason=STALLED,
@@ -149,9 +153,11 @@ async def _catch_up(run: ImportRun, link: ReplicationLink) -> None:
 async def _close_live_side(run: ImportRun) -> float:
     """Return the time at which the pause began."""
     run.tracker.step("switch")
-    paused, timeout = None, run.options.timeout
+    paused = None
+    timeout = run.options.timeout
     if run.router and not run.state.offline:
-        paused, timeout = time.monotonic(), min(timeout, 5.0)
+        paused = time.monotonic()
+        timeout = min(timeout, 5.0)
         await run.router.pause()
     async with guard.writes_held(run.live, timeout) as held:
         await guard.close(run.live)
@@ -183,12 +189,15 @@ async def _copy_offline(run: ImportRun) -> None:
 
 
 async def _copy_sequences(run: ImportRun) -> None:
-    old, new, copied = run.live, run.follower, f"({IMPORTED_RELATION} OR {CONFIGURATION})"
+    old = run.live
+    new = run.follower
+    copied = f"({IMPORTED_RELATION} OR {CONFIGURATION})"
     readable, writable = await together(
         read_sequences(old.session, f"{copied} AND {READABLE}"),
         read_sequences(new.session, f"{copied} AND has_table_privilege(c.oid, 'UPDATE')"),
     )
-    known, settable = {each.identifier for each in readable}, {each.identifier for each in writable}
+    known = {each.identifier for each in readable}
+    settable = {each.identifier for each in writable}
     if behind := sorted(known - settable):
         run.state.warnings.append(f"The {new.name}'s login could not set these sequences: {', '.join(behind)}.")
     if settable - known:
@@ -211,7 +220,8 @@ async def _advance_past_rows(side: Side, sequences: set[str]) -> None:
 async def _commit(run: ImportRun) -> None:
     state = run.state
     state.phase = Phase.CUT_OVER if state.live == "source" else Phase.ROLLED_BACK
-    state.live, state.pause_seconds = run.follower.name, None
+    state.live = run.follower.name
+    state.pause_seconds = None
     await write_state(run.target, state)
 
 
@@ -224,7 +234,8 @@ async def _open_live_side(run: ImportRun) -> None:
 
 
 async def _settle_replication(run: ImportRun) -> None:
-    forward, back = ReplicationLink(run, "source"), ReplicationLink(run, "target")
+    forward = ReplicationLink(run, "source")
+    back = ReplicationLink(run, "target")
     if run.state.should_replicate:
         await identities.try_identities(run, _IDENTITY_WAIT)
     if run.state.phase != Phase.CUT_OVER:

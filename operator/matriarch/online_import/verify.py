@@ -60,7 +60,8 @@ async def accept_definitions(run: ImportRun, consent: Callable[[str], None]) -> 
 
 
 async def compare_schemas(run: ImportRun) -> Verification:
-    state, live = run.state, run.live.session
+    state = run.state
+    live = run.live.session
     source, target = await description.describe_both(run)
     found = description.differences(source, target, state.equivalent)
     outside = [*await description.unsupported_objects(live), *await description.extension_rows(live)]
@@ -94,7 +95,8 @@ async def verify(run: ImportRun) -> Verification:
 
 async def _compare_rows(run: ImportRun, tables: Sequence[ImportedTable]) -> tuple[int, tuple[str, ...]]:
     run.tracker.step("verify", bytes_total=sum(table.size for table in tables), tables_total=len(tables))
-    rows, found = 0, []
+    rows = 0
+    found = []
     for _ in range(_ROUNDS):
         again = []
         async with run.live.worker() as live, run.follower.worker() as follower:

@@ -28,7 +28,9 @@ def parameter_name(name: str) -> str:
 def split_list(value: str) -> list[str]:
     """Split the value of a list parameter at its commas. Items with special characters are in double quotes."""
     items: list[str] = []
-    current, quoted, was_quoted = "", False, False
+    current = ""
+    quoted = False
+    was_quoted = False
     position = 0
     while position < len(value):
         sign = value[position]
@@ -36,10 +38,12 @@ def split_list(value: str) -> list[str]:
             current += '"'
             position += 1
         elif sign == '"':
-            quoted, was_quoted = not quoted, True
+            quoted = not quoted
+            was_quoted = True
         elif sign == "," and not quoted:
             items.append(current if was_quoted else current.strip())
-            current, was_quoted = "", False
+            current = ""
+            was_quoted = False
         elif quoted or not (sign.isspace() and (was_quoted or not current)):
             current += sign
         position += 1

@@ -68,8 +68,10 @@ def combine_quorums(first: str, second: str) -> str:
 
     Raise ValueError as `parse_names` does.
     """
-    a, b = parse_names(first), parse_names(second)
+    a = parse_names(first)
+    b = parse_names(second)
     if not a.k or not b.k:
         return first if a.k else second
-    names, k = a.names & b.names, max(a.k, b.k)
+    names = a.names & b.names
+    k = max(a.k, b.k)
     return render_names(k, names) if len(names) >= k else UNSATISFIABLE

@@ -160,7 +160,9 @@ def span_warnings(result: UndoResult) -> list[str]:
 
 def summarize(result: UndoResult) -> str:
     """Describe the outcome in one line, without row values."""
-    subject, rows, conflicts = result.subject, _rows(result.reverted), _rows(result.conflicting_rows)
+    subject = result.subject
+    rows = _rows(result.reverted)
+    conflicts = _rows(result.conflicting_rows)
     match result.outcome:
         case "AlreadyUndone":
             return (

@@ -91,7 +91,8 @@ class Marker:
 
     def __init__(self, store: Store, backup_id: str, parent: str | None = None) -> None:
         """`parent` is the ID of a backup that must not be deleted while this one runs."""
-        self._store, self._key = store, catalog.marker_key(backup_id)
+        self._store = store
+        self._key = catalog.marker_key(backup_id)
         self._token = canonical({"attempt": secrets.token_hex(16), **({"parent": parent} if parent else {})})
         self._task: asyncio.Task[None] | None = None
         self._ended = threading.Event()

@@ -125,7 +125,8 @@ def retain(
     planned = plan(store, known, keys, rules, now, uid)
     by_id = {m.body.id: m for m in known.manifests}
     deleted = [] if deleted is None else deleted
-    stays, parents = None, known.parents
+    stays = None
+    parents = known.parents
     grace = timedelta(hours=rules.grace_hours)
     expiry = plan_expiry(planned, _expiry_times(store, rules), parents, grace, now, dry_run=rules.dry_run)
     for backup_id in expiry.recall:

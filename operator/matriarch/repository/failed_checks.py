@@ -66,7 +66,8 @@ def check_before_restore(store: Store, manifest: Manifest, *, is_latest: bool) -
     if not any(store.list(catalog.CHECKS)):
         return
     known = catalog.read_catalog(store)
-    failures, body = read_failures(store, known), manifest.body
+    failures = read_failures(store, known)
+    body = manifest.body
     if (failure := failures.get(body.id)) is None or (failure.depth is Depth.READ and not is_latest):
         return
     problem = f"{body.name} {failure}."

@@ -35,7 +35,8 @@ class FolderSummary:
         elif key.startswith("idle/"):
             self.idle_record_at = entry.modified
         elif (segment := _SEGMENT.fullmatch(key)) and segment[1] > self.last_segment:
-            self.last_segment, self.last_segment_at = segment[1], entry.modified
+            self.last_segment = segment[1]
+            self.last_segment_at = entry.modified
 
 
 def summarize(store: Store, folders: list[str]) -> dict[str, FolderSummary]:

@@ -69,7 +69,8 @@ def inspect_backups(
 
     An unavailable store raises Unavailable, because it is no evidence against a backup.
     """
-    keys, parents = tuple(keys), known.parents
+    keys = tuple(keys)
+    parents = known.parents
     by_id = {manifest.body.id: manifest for manifest in known.manifests}
     checked = {entry.key for entry in store.list(catalog.CHECKS)} if by_id else set()
 
@@ -87,7 +88,8 @@ def inspect_backups(
     for manifest in known.manifests:
         if kind not in (None, manifest.body.kind):
             continue
-        own, chain = inspect(manifest.body.id), chain_of(manifest.body.id, parents)
+        own = inspect(manifest.body.id)
+        chain = chain_of(manifest.body.id, parents)
         if isinstance(chain, str):
             gone = Defect(DefectKind.INCOMPLETE, f"it builds on {chain}, which is gone", is_inherited=True)
             yield StoredBackup(manifest, (gone, *own.defects), opens=False)

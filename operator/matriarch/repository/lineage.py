@@ -35,10 +35,12 @@ def links(
         return
     keys = tuple(keys)
     known = known or catalog.read_catalog(store)
-    by_id, broken = {m.body.id: m for m in known.manifests}, {b.id: b for b in known.broken}
+    by_id = {m.body.id: m for m in known.manifests}
+    broken = {b.id: b for b in known.broken}
     passed = {opened.body.id}
     while own is not None and own.parent is not None:
-        name, parent = opened.body.name, by_id.get(own.parent)
+        name = opened.body.name
+        parent = by_id.get(own.parent)
         if own.parent in broken:
             raise Corrupt(f"{name} depends on {own.parent}: {broken[own.parent].error}", reason=Reason.MANIFEST_CORRUPT)
         if parent is None or own.parent in passed:

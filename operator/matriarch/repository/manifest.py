@@ -81,8 +81,10 @@ class FullManifest(Manifest):
         """
         try:
             outer = json.loads(raw)
-            body, more = outer["body"], outer["more"]["body"] if "more" in outer else {}
-            next_xid, summaries = more.get("next_xid"), more.get("summaries", {})
+            body = outer["body"]
+            more = outer["more"]["body"] if "more" in outer else {}
+            next_xid = more.get("next_xid")
+            summaries = more.get("summaries", {})
             architecture = str(more["architecture"]) if "architecture" in more else None
             intact = canonical(outer) == raw and isinstance(body, dict) and type(next_xid) in (int, type(None))
             intact = (
@@ -170,13 +172,16 @@ def _is_consistent(body: Body) -> bool:
         return False
     if body.physical is not None:
         file = str(name)
-        kind, path = "physical", f"physical/{body.id}/map.json.zst{'.enc' if encrypted else ''}"
+        kind = "physical"
+        path = f"physical/{body.id}/map.json.zst{'.enc' if encrypted else ''}"
     elif body.directory is not None:
         file = str(name)
-        kind, path = "logical", name.member("before.sql", **endings)
+        kind = "logical"
+        path = name.member("before.sql", **endings)
     else:
         file = name.file(**endings, sqlite=body.sqlite is not None)
-        kind, path = "logical", f"logical/{file}"
+        kind = "logical"
+        path = f"logical/{file}"
     if (body.kind, body.file, body.object.path) != (kind, file, path):
         return False
     return (body.encryption is None or _DEK_ID.fullmatch(body.encryption.dek) is not None) and _is_timestamp(

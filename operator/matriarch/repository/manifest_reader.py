@@ -29,7 +29,8 @@ KEY_REASONS = frozenset((Reason.WRONG_KEY, Reason.KEY_MISSING, Reason.VERSION_UN
 
 def open_manifest(store: Store, manifest: Manifest, keys: Iterable[Kek]) -> OpenedManifest:
     """Authenticate a manifest with its own key slots or those added to the store later."""
-    keys, manifest = tuple(keys), load_full_manifest(store, manifest)
+    keys = tuple(keys)
+    manifest = load_full_manifest(store, manifest)
     encryption = manifest.body.encryption
     try:
         return manifest.open(keys)
@@ -46,7 +47,8 @@ def is_authentic(store: Store, manifest: Manifest, keys: Iterable[Kek]) -> bool 
     matching key ID is enough. Store errors are raised: they say nothing about the backup, and callers delete backups
     based on the result.
     """
-    keys, encryption = tuple(keys), manifest.body.encryption
+    keys = tuple(keys)
+    encryption = manifest.body.encryption
     if encryption is None and keys:
         return None
     named = {slot.get("kek") for slot in encryption.slots} if encryption is not None else set()
@@ -99,7 +101,8 @@ def added_slots(
     The name of a passphrase's slot depends on its salt, so all added slots are listed and fetched for a passphrase.
     Raises Corrupt (ManifestCorrupt).
     """
-    own, keys = tuple(own), tuple(keys)
+    own = tuple(own)
+    keys = tuple(keys)
     if not uses_passphrase(keys):
         known = {slot.get("kek") for slot in own}
         names = [slot_key(dek_id, key.id) for key in keys if key.id not in known]
@@ -154,7 +157,8 @@ def count_missing_keys(store: Store, known: Catalog, keys: Iterable[Kek]) -> dic
 
     Only IDs are compared, so this also works with a public key.
     """
-    keys, found = tuple(keys), Counter[str]()
+    keys = tuple(keys)
+    found = Counter[str]()
     for manifest in known.manifests if keys else ():
         if (encryption := manifest.body.encryption) is None:
             continue

@@ -134,7 +134,8 @@ def _require_conditional_writes(store: Store) -> None:
     Checking before each write would not help, because both could check first.
     """
     # Use a marker key: Object Lock does not apply there, and the sweep removes it if these credentials cannot.
-    key, overwrites = marker_key(f"claim-{secrets.token_hex(8)}"), True
+    key = marker_key(f"claim-{secrets.token_hex(8)}")
+    overwrites = True
     try:
         for attempt in ("first", "second"):  # identical bytes would pass as a retry after a lost response
             store.put(key, canonical({"attempt": attempt}), if_absent=True)
@@ -166,7 +167,8 @@ def _recheck_conditional_writes(store: Store, owner_file: bytes) -> None:
 def check_owner(store: Store, found: bytes | None, system_identifier: str) -> None:
     try:
         owner = json.loads(found or b"")
-        other, cluster = owner["system_identifier"], owner.get("cluster") or {}
+        other = owner["system_identifier"]
+        cluster = owner.get("cluster") or {}
         whose = f"cluster {cluster['namespace']}/{cluster['name']}" if cluster else "another server"
         if not cluster and owner.get("engine") == "sqlite":
             whose = "a SQLite database"

@@ -34,7 +34,8 @@ class CheckpointedSha256:
 
     def matches(self, pieces: Iterable[bytes], threads: int) -> bool:
         """Return whether the pieces have the SHA-256 of the data so far."""
-        rest, size = self._states[-1].copy(), 0
+        rest = self._states[-1].copy()
+        size = 0
 
         def segments() -> Iterator[list[memoryview]]:
             nonlocal size
@@ -63,7 +64,9 @@ class CheckpointedSha256:
 
 def _split(data: bytes, offset: int) -> Iterator[memoryview]:
     """Cut the data, which starts at `offset`, at the borders of segments."""
-    left, length = memoryview(data), SEGMENT - offset % SEGMENT
+    left = memoryview(data)
+    length = SEGMENT - offset % SEGMENT
     while left:
         yield left[:length]
-        left, length = left[length:], SEGMENT
+        left = left[length:]
+        length = SEGMENT

@@ -83,11 +83,13 @@ class Packer:
         estimate: int,
         part: int | None = None,
     ) -> None:
-        self._path, self._codec = path, codec
+        self._path = path
+        self._codec = codec
         self._deflate = isal_zlib.compressobj(_LEVEL, wbits=31) if codec == "gzip" else None
         self._sealer: Sealer | None = None
         self._object_id: str | None = None
-        self._text, self._stored = TextDigest(), CheckpointedSha256()
+        self._text = TextDigest()
+        self._stored = CheckpointedSha256()
         self.text_size = self.stored_size = 0
         self._sections: list[Section] = []
         self._upload = store.upload(path, estimate=estimate, part=part)
@@ -123,7 +125,8 @@ class Packer:
             for chunk in chunks:
                 self.write(chunk)
             return
-        self._deflate, crc = None, 0
+        self._deflate = None
+        crc = 0
         self._seal(_GZIP_HEADER)
         with closing(map_ahead(lambda chunk: (chunk, _deflate_blocks(chunk)), chunks, _THREADS)) as compressed:
             for chunk, blocks in compressed:
@@ -200,7 +203,8 @@ def unpack(store: Store, wanted: DataObject, dek: Dek | None, context: dict[str,
     Each piece of an encrypted object is authenticated before it is yielded. The text is known to be complete only when
     the iterator ends without an error. Raises Corrupt (ObjectCorrupt, ObjectMissing), naming the object.
     """
-    stored, text = hashlib.sha256(), TextDigest() if wanted.text_root is not None else hashlib.sha256()
+    stored = hashlib.sha256()
+    text = TextDigest() if wanted.text_root is not None else hashlib.sha256()
     stored_size = text_size = 0
 
     def pieces() -> Iterator[bytes]:

@@ -31,7 +31,8 @@ def keys(b: Blueprint) -> tuple[EncryptionKeyRef, ...]:
     The status stores the list. It is read before Pods are created and written afterwards, so a controller that crashes
     in between computes the same list again.
     """
-    wanted, had = b.defaults.wal_archive, tuple(b.cluster.status.archive_keys or ())
+    wanted = b.defaults.wal_archive
+    had = tuple(b.cluster.status.archive_keys or ())
     key = b.defaults.backup_keys[wanted.name] if wanted is not None else None
     return had if key is None else (key, *(old for old in had if old != key))[:KEYS_KEPT]
 
@@ -81,7 +82,8 @@ def _place(store: BackupStore) -> Object:
         }
     s3 = store.s3
     assert s3 is not None  # guaranteed by the resource's validation rules
-    lock, sse = s3.object_lock, s3.server_side_encryption
+    lock = s3.object_lock
+    sse = s3.server_side_encryption
     return {
         "bucket": s3.bucket,
         "prefix": (s3.prefix or "").strip("/"),
@@ -110,7 +112,8 @@ def mounts(b: Blueprint) -> list[Object]:
 
 
 def volumes(b: Blueprint) -> list[Object]:
-    d, found = b.defaults, []
+    d = b.defaults
+    found = []
     if d.wal_archive is not None:
         keyed = keys(b) if d.backup_keys[d.wal_archive.name] is not None else ()
         found += _of("archive", d.wal_archive.store, keyed)

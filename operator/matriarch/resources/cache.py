@@ -37,7 +37,8 @@ def hosts(b: Blueprint) -> list[str]:
 
 def objects(b: Blueprint, cache: Cache, password: str, keys: Mapping[str, str]) -> list[Object]:
     """Build all objects, in write order. `keys` has the server's `tls.crt` and `tls.key`, and `ca.crt` and `ca.key`."""
-    host, memory = f"{name(b.name)}.{b.namespace}.svc", int(quantity(cache.memory or "128Mi"))
+    host = f"{name(b.name)}.{b.namespace}.svc"
+    memory = int(quantity(cache.memory or "128Mi"))
     server = {**keys, "password": password, "valkey.conf": _configuration(memory, cache, password)}
     client = {
         "REDIS_URL": f"rediss://default:{quote(password, safe='')}@{host}:{PORT}",

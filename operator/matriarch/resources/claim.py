@@ -34,7 +34,8 @@ def lease_notes(b: Blueprint, uid: str = "") -> dict[str, str]:
     archive.
     """
     notes = {names.DELETION_POLICY: b.defaults.deletion_policy, names.POLICY_OF: uid, **names.KEPT}
-    backup, status = b.cluster.spec.backup, b.cluster.status.backup
+    backup = b.cluster.spec.backup
+    status = b.cluster.status.backup
     if backup is not None and backup.wal_archive is not None and backup.wal_archive.enabled is False:
         notes[names.ARCHIVES_TO] = ""
     elif status is not None and status.archive is not None and status.archive.proven:

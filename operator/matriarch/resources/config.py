@@ -39,7 +39,8 @@ def config(
     The document's generation starts at the DatabaseCluster's, and increases by at least one whenever the content
     changes. Agents can therefore distinguish two documents even if the resource did not change between them.
     """
-    d, meta = b.defaults, b.cluster.metadata
+    d = b.defaults
+    meta = b.cluster.metadata
     document: Object = {
         "cluster": b.name,
         "namespace": b.namespace,

@@ -17,7 +17,8 @@ _ADVICE = {
 
 def converted_spec(source: Object, replication: Object) -> tuple[Object, list[str]]:
     """Return the new spec, and a message for each setting that it lacks because the mode refuses it."""
-    spec, notes = copy.deepcopy(source), []
+    spec = copy.deepcopy(source)
+    notes = []
     for path, cause in UNSUPPORTED.items():
         section, _, name = path.rpartition(".")
         if (spec.get(section, {}) if section else spec).pop(name, None) is not None:

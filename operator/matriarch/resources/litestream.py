@@ -28,7 +28,8 @@ class SidecarSettings:
 
 def add_program(pod_spec: Object, image: str) -> None:
     """Make the program from `image` available in every container of the Pod."""
-    mount, first = {"name": "litestream", "mountPath": RUN_PATH}, pod_spec["containers"][0]
+    mount = {"name": "litestream", "mountPath": RUN_PATH}
+    first = pod_spec["containers"][0]
     pod_spec["volumes"].append({"name": "litestream", "emptyDir": {}})
     for container in pod_spec["containers"]:
         container["volumeMounts"].append(dict(mount))

@@ -25,7 +25,8 @@ _SECTIONS = ("labels", "annotations")
 
 def with_metadata(cluster: DatabaseCluster, obj: Object) -> Object:
     """Return a new object's manifest with the custom metadata. A manifest without a kind is a Pod template."""
-    custom, metadata = _custom(cluster, obj), obj["metadata"]
+    custom = _custom(cluster, obj)
+    metadata = obj["metadata"]
     merged = {section: {**metadata.get(section, {}), **values} for section, values in custom.items() if values}
     return {**obj, "metadata": {**metadata, **merged}}
 
@@ -57,7 +58,8 @@ def metadata_patch(cluster: DatabaseCluster, obj: Object) -> Object:
 
 def _custom(cluster: DatabaseCluster, obj: Object) -> dict[str, dict[str, str]]:
     """Return the labels and annotations that the spec gives this object, including the record of them."""
-    kind, metadata = obj.get("kind", "Pod"), obj["metadata"]
+    kind = obj.get("kind", "Pod")
+    metadata = obj["metadata"]
     custom: dict[str, dict[str, str]] = {section: {} for section in _SECTIONS}
     for entry in cluster.spec.metadata or ():
         named = entry.service is None or (kind, metadata.get("name")) == ("Service", f"{cluster.name}-{entry.service}")

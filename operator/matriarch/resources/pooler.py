@@ -26,7 +26,9 @@ from matriarch.resources.pod import container_resources
 from matriarch.resources.rbac import bound_role, policy_rule
 from matriarch.resources.services import exposure
 
-PORT, CONTROL, PROBES = 5432, 7443, 7080
+PORT = 5432
+CONTROL = 7443
+PROBES = 7080
 SETTINGS = "/etc/matriarch/pooler"
 TLS = "/etc/matriarch/tls"
 RUN = "/run/matriarch"
@@ -97,7 +99,8 @@ def _settings(b: Blueprint, d: PoolerDefaults) -> Object:
 
 def _account(b: Blueprint, d: PoolerDefaults) -> list[Object]:
     """Build the pooler's RBAC objects. It may only read the Services' EndpointSlices, and the route of an Import."""
-    name, read = names.pooler(b.name), ["get", "list", "watch"]
+    name = names.pooler(b.name)
+    read = ["get", "list", "watch"]
     rules = [
         policy_rule("discovery.k8s.io", "endpointslices", read, [f"{b.name}-{suffix}" for suffix in d.suffixes]),
         policy_rule("", "secrets", read, [route_secret(b.name)]),
@@ -231,7 +234,8 @@ def _resources(b: Blueprint) -> Object:
 
 def _placement(b: Blueprint, d: PoolerDefaults, suffix: str) -> Object:
     own = b.cluster.spec.pooler.scheduling if b.cluster.spec.pooler else None
-    spread, labels = (own.spread if own else None) or [], names.pooler_selector(b.name, suffix)
+    spread = (own.spread if own else None) or []
+    labels = names.pooler_selector(b.name, suffix)
     fields = placement(b.cluster.spec, anti_affinity([each for each in spread if each.rule != "required"], labels), own)
     # Required anti-affinity could leave no domain for the extra Pod of a rolling update. These constraints also allow
     # one Pod per domain, but count each revision separately.

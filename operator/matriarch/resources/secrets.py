@@ -59,7 +59,8 @@ def credential_data(
     The keys that start with `pooler` connect through the pooler, which does not admit superusers. Those that start
     with `home` use the Service `home`, which follows the home writer of a multi-primary cluster.
     """
-    host, port = names.write_host(cluster, namespace), "5432"
+    host = names.write_host(cluster, namespace)
+    port = "5432"
     data = {
         "username": login.user,
         "password": login.password,

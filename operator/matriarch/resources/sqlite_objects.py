@@ -106,7 +106,8 @@ def _pod(b: Blueprint, sidecar: SidecarSettings | None) -> Object:
 
 def _add_sidecar(made: Object, b: Blueprint, sidecar: SidecarSettings) -> None:
     """Add the container that ships changes. It has no readiness probe, so a failing store leaves the Pod ready."""
-    spec, main = made["spec"], _container(b)
+    spec = made["spec"]
+    main = _container(b)
     container = {
         **{key: main[key] for key in ("image", "imagePullPolicy", "securityContext")},
         "name": litestream.CONTAINER,

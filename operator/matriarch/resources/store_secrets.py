@@ -16,7 +16,10 @@ from matriarch.api.backup.stores import (
     S3Store,
 )
 
-ACCESS_KEY_ID, SECRET_ACCESS_KEY, CA, KEY = "ACCESS_KEY_ID", "SECRET_ACCESS_KEY", "ca.crt", "key"
+ACCESS_KEY_ID = "ACCESS_KEY_ID"
+SECRET_ACCESS_KEY = "SECRET_ACCESS_KEY"  # noqa: S105 - the name of a key
+CA = "ca.crt"
+KEY = "key"
 KEY_JSON, CREDENTIAL = "key.json", "credential"
 """The default keys within the Secrets."""
 KEY_FILE = "backup-key"

@@ -29,7 +29,8 @@ def journal(parent: str) -> str:
 
 def server_names(b: Blueprint, member: str) -> list[str]:
     """Return the DNS names for a member's certificate: its own, and those of the parent's Services."""
-    cluster, suffixes = member_cluster(b.name, member), (f".{b.namespace}.svc", f".{b.namespace}.svc.cluster.local")
+    cluster = member_cluster(b.name, member)
+    suffixes = (f".{b.namespace}.svc", f".{b.namespace}.svc.cluster.local")
     services = [f"{name}-{service}" for name in (b.name, cluster) for service in _ROLE_OF_SERVICE]
     services.append(home_service(b.name))
     return [

@@ -6,7 +6,10 @@ import hashlib
 from dataclasses import dataclass, field
 from typing import Any
 
-STREAMING, COPYING, STARTING, DELETED = "Streaming", "Copying", "Starting", "IndexDeleted"
+STREAMING = "Streaming"
+COPYING = "Copying"
+STARTING = "Starting"
+DELETED = "IndexDeleted"
 
 
 @dataclass(frozen=True, slots=True)

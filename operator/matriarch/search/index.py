@@ -54,7 +54,9 @@ class Index:
         self.lossy: dict[str, str] = {}  # a description by field
         self._fields: Fields = {}
         self._mappings: Json = {}
-        self._target, self._config, self._path = target, config, f"/{config.index}"
+        self._target = target
+        self._config = config
+        self._path = f"/{config.index}"
         # Writes require this alias. A write to the name of a deleted index would create it without its mappings.
         self._alias = f"{config.index}-matriarch"
 
@@ -228,7 +230,8 @@ def _sort_results(
     busy = []
     for document, item in zip(documents, items, strict=True):
         (result,) = item.values()
-        status, kind = result["status"], error_type(result)
+        status = result["status"]
+        kind = error_type(result)
         if "error" not in result or (status == 409 and skip_newer):
             continue
         if status in _BUSY:

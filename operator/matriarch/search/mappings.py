@@ -84,7 +84,8 @@ def missing_mappings(fields: Fields, mappings: Json, *, on_first_value: bool) ->
         return {}
     templates = [t for t in mappings.get("dynamic_templates", ()) if not next(iter(t)).startswith(_TEMPLATE_PREFIX)]
     on_first_value = on_first_value or bool(templates or mappings.get("numeric_detection"))
-    mapped, properties = mapped_types(mappings), {}
+    mapped = mapped_types(mappings)
+    properties = {}
     for column, field in fields.items():
         if field is None:
             templates += _templates(column, r"(\..*)?", _INSIDE_JSON)
@@ -111,7 +112,8 @@ def _templates(column: str, suffix: str, by_detected_type: Mapping[str, Json]) -
 
 def lossy_fields(fields: Fields, mappings: Json, spec: Json, predefined: Collection[str]) -> dict[str, str]:
     """Describe each field that rounds or rejects values of its column, unless the user chose its type."""
-    declared, found = mapped_types(spec), {}
+    declared = mapped_types(spec)
+    found = {}
     json_prefixes = tuple(f"{column}." for column, field in fields.items() if field is None)
     for path, kind in mapped_types(mappings).items():
         if kind not in _AUTOMATIC_TYPES or declared.get(path) == kind or path in predefined:

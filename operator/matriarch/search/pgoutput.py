@@ -32,7 +32,8 @@ class Decoder:
 
     def take(self) -> Changes:
         """Return the changes so far. They may end in the middle of a transaction."""
-        taken, self.changes = self.changes, Changes(position=self.changes.position)
+        taken = self.changes
+        self.changes = Changes(position=self.changes.position)
         return taken
 
     def advance(self, position: int) -> None:
@@ -56,7 +57,9 @@ class Decoder:
         (relation,) = unpack_from("!I", message, at)
         # The schema, the name and the replica identity precede the number of columns.
         at = message.find(b"\0", message.find(b"\0", at + 4) + 1) + 2
-        (count,), at, names = unpack_from("!H", message, at), at + 2, []
+        (count,) = unpack_from("!H", message, at)
+        at = at + 2
+        names = []
         for _ in range(count):
             end = message.find(b"\0", at + 1)
             names.append(message[at + 1 : end].decode())
@@ -67,10 +70,12 @@ class Decoder:
 
     def _read_change(self, message: Message, at: int) -> None:
         """Add the key of the old row, if it was logged, and the key of the new row."""
-        places, at = self._places[unpack_from("!I", message, at)[0]], at + 4
+        places = self._places[unpack_from("!I", message, at)[0]]
+        at = at + 4
         values: dict[int, str] = {}  # an unchanged TOAST value is sent only in the old row
         while at < len(message):
-            (count,), at = unpack_from("!H", message, at + 1), at + 3
+            (count,) = unpack_from("!H", message, at + 1)
+            at = at + 3
             for place in range(count):
                 at += 1
                 if message[at - 1 : at] == b"t":

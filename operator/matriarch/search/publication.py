@@ -31,7 +31,9 @@ async def install(connection: Connection, source: Source, revision: str) -> None
     if table.is_published and await connection.fetchval(_INSTALLED, *arguments):
         return
     await remove(connection, source)
-    name, reader, relation = source.slot, source.reader, quote(source.schema, source.table)
+    name = source.slot
+    reader = source.reader
+    relation = quote(source.schema, source.table)
     async with connection.transaction():
         for role in {name, reader} - set(await _roles(connection, source)):
             await connection.execute(f"CREATE ROLE {role}")

@@ -41,7 +41,9 @@ class Rejection:
 
 def classify(result: dict[str, Any], lossy: Container[str]) -> Rejection:
     """Explain a bulk item's HTTP 400. Raises Refused for an error that can affect every document."""
-    kind, reasons, error = error_type(result), [], result["error"]
+    kind = error_type(result)
+    reasons = []
+    error = result["error"]
     while isinstance(error, dict):
         reasons.append(str(error.get("reason")))
         error = error.get("caused_by")

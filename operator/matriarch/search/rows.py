@@ -91,7 +91,8 @@ class Rows:
 
     async def wait_until_visible(self, transactions: Collection[int]) -> None:
         """Wait until queries see these transactions. The slot can send a commit that still waits for the quorum."""
-        deadline, pauses = asyncio.get_running_loop().time() + QUERY_TIMEOUT, backoffs(0.004, 0.2)
+        deadline = asyncio.get_running_loop().time() + QUERY_TIMEOUT
+        pauses = backoffs(0.004, 0.2)
         while transactions:
             ((snapshot,),) = await self._fetch("SELECT pg_current_snapshot()::text")
             if have_ended(transactions, snapshot):

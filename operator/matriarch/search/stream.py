@@ -15,7 +15,8 @@ from matriarch.search.config import Config
 from matriarch.search.pgoutput import Changes, Decoder, Message
 from matriarch.search.rows import BATCH_ROWS, TEXT_FORMAT
 
-_TLS_REQUEST, _PROTOCOL_3 = 80877103, 3 << 16
+_TLS_REQUEST = 80877103
+_PROTOCOL_3 = 3 << 16
 _LARGEST_IN_MEMORY = 1 << 20  # bytes; a larger message goes to a temporary file
 _STATUS_INTERVAL = 1.0  # seconds
 _LOGIN_TIMEOUT = 10.0
@@ -28,7 +29,9 @@ class Stream:
         self.pid = 0
         self.confirmed = 0
         self.is_full = asyncio.Event()
-        self._reader, self._writer, self._slot = reader, writer, slot
+        self._reader = reader
+        self._writer = writer
+        self._slot = slot
         self._has_space = asyncio.Event()
         self._decoder = Decoder(())
 

@@ -21,7 +21,8 @@ TIMEOUT = aiohttp.ClientTimeout(total=60, connect=5)
 
 class Target:
     def __init__(self, session: aiohttp.ClientSession, url: str) -> None:
-        self._session, self._url = session, url.rstrip("/")
+        self._session = session
+        self._url = url.rstrip("/")
 
     async def request(
         self, method: str, path: str, body: bytes | dict[str, Any] | None = None, *, allow: Container[int] = ()
@@ -33,7 +34,8 @@ class Target:
             async with self._session.request(
                 method, self._url + path, data=data, headers=headers, allow_redirects=False
             ) as response:
-                status, text = response.status, await response.read()
+                status = response.status
+                text = await response.read()
         except aiohttp.ClientConnectorCertificateError as error:
             message = f"The certificate of {self._url} is not trusted: {error.certificate_error}. Check target.ca."
             raise Refused(message, reason="TargetRefused") from error

@@ -45,7 +45,8 @@ class Worker:
 
     def __init__(self, config: Config, folder: Path) -> None:
         self.report = Report()
-        self._config, self._folder = config, folder
+        self._config = config
+        self._folder = folder
         self._needs_copy = False
 
     async def run(self, *, delete: bool = False) -> None:
@@ -86,7 +87,8 @@ class Worker:
 
     async def _run_session(self) -> None:
         """Return when the table or the index has changed in a way that needs a new copy."""
-        config, source = self._config, self._config.source
+        config = self._config
+        source = self._config.source
         async with open_target(config.url, self._folder) as target:
             # The target comes first, so that no slot is created while it is unavailable.
             await (index := Index(target, config)).open()
@@ -138,7 +140,8 @@ class Worker:
         log.info("copying the table")
 
     def _tls(self, login: str) -> ssl.SSLContext:
-        folder, context = self._folder / "postgres", ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+        folder = self._folder / "postgres"
+        context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
         context.load_verify_locations(folder / "ca.crt")
         context.load_cert_chain(folder / f"{login}.pem")
         return context
@@ -148,14 +151,20 @@ class Session:
     def __init__(
         self, worker: Worker, config: Config, connection: Connection, stream: Stream, index: Index, table: IndexedTable
     ) -> None:
-        self._worker, self._source, self._connection = worker, config.source, connection
-        self._stream, self._index, self._table = stream, index, table
+        self._worker = worker
+        self._source = config.source
+        self._connection = connection
+        self._stream = stream
+        self._index = index
+        self._table = table
         self._rows = Rows(connection, config.source, table)
         self._unconfirmed: deque[tuple[int, float]] = deque()  # the end of WAL at each check, and the check's time
         self._has_caught_up = False
 
     async def run(self) -> None:
-        copy, next_check, next_retry = self._copy(), 0.0, 0.0
+        copy = self._copy()
+        next_check = 0.0
+        next_retry = 0.0
         while True:
             if time.monotonic() >= next_check:
                 if not await self._is_current():
@@ -181,7 +190,8 @@ class Session:
 
     async def _copy(self) -> AsyncIterator[None]:
         """Write every row, and then delete the documents that were not written. Yield after each page."""
-        state, saved_at = self._index.state, time.monotonic()
+        state = self._index.state
+        saved_at = time.monotonic()
         if not state.last_key:  # a commit from just before the slot began may not be visible yet
             await self._rows.wait_until_visible(await self._rows.running_transactions())
         while keys := await self._rows.keys_after(state.last_key):
@@ -193,7 +203,8 @@ class Session:
             yield
         async for _ in self._index.delete_older(state.copy_version):
             yield
-        state.copy_version, state.last_key = 0, ()
+        state.copy_version = 0
+        state.last_key = ()
         await self._index.save()
         log.info("copied %d rows", state.copied_rows)
 
@@ -218,10 +229,13 @@ class Session:
         lossy = sorted(set(self._index.lossy.values()))
         report.lossy_fields = ", ".join(lossy[:10]) + (f", and {len(lossy) - 10} more" if lossy[10:] else "")
         if state.copy_version:
-            report.reason, report.message = COPYING, "Copying the table. See status.progress."
-            report.copied_rows, report.estimated_rows = state.copied_rows, self._table.estimated_rows
+            report.reason = COPYING
+            report.message = "Copying the table. See status.progress."
+            report.copied_rows = state.copied_rows
+            report.estimated_rows = self._table.estimated_rows
         elif self._has_caught_up:
             report.lag_seconds = int(time.monotonic() - self._unconfirmed[0][1]) if self._unconfirmed else 0
         else:
-            report.reason, report.message = "CatchingUp", "Applying the changes that the slot has kept."
+            report.reason = "CatchingUp"
+            report.message = "Applying the changes that the slot has kept."
         self._worker.report = report

@@ -37,7 +37,8 @@ async def copy_rows(
 
     The first error of either side or of `on_chunk` cancels both statements, and is raised as it is.
     """
-    (schema, name), encoding = table, transfer_encoding(source, target)
+    schema, name = table
+    encoding = transfer_encoding(source, target)
     place: dict[str, Any] = {"schema_name": schema, "columns": columns or None}
     # The binary format ignores the ENCODING option, and converts all text to UTF-8.
     form: dict[str, Any] = {"format": "binary"} if binary and encoding == "UTF8" else {"encoding": encoding}

@@ -148,7 +148,8 @@ class ForeignKey:
 
     def add_sql(self) -> str:
         """Return the statements that undo `drop_sql`."""
-        name, table = quote(self.name), self.child.identifier
+        name = quote(self.name)
+        table = self.child.identifier
         comment = f"; COMMENT ON CONSTRAINT {name} ON {table} IS {literal(self.comment)}" if self.comment else ""
         return f"ALTER TABLE {table} ADD CONSTRAINT {name} {self.definition}{comment}"
 

@@ -33,9 +33,13 @@ class Remote:
 def parse_remote(url: str, *, has_ca: bool) -> Remote:
     """Raises Refused. With a CA, the server's certificate is always verified."""
     parsed = parse_url(url)
-    settings, password = parsed.settings, parsed.password or ""
-    host, user, port = settings.get("host", ""), settings.get("user", ""), settings.get("port", "5432")
-    database, mode = settings.get("dbname", user), settings.get("sslmode", "verify-full" if has_ca else "prefer")
+    settings = parsed.settings
+    password = parsed.password or ""
+    host = settings.get("host", "")
+    user = settings.get("user", "")
+    port = settings.get("port", "5432")
+    database = settings.get("dbname", user)
+    mode = settings.get("sslmode", "verify-full" if has_ca else "prefer")
     if not re.fullmatch(r"[-\w.:]+", host, re.ASCII) or not port.isdecimal():
         raise _invalid("must name one host, by its DNS name or address")
     if not user or not password or not (user + password + database).isprintable():

@@ -49,7 +49,8 @@ async def read_slot(session: Connection, name: str) -> LogicalSlot | None:
 
 async def drop_slots(session: Connection, condition: str, *arguments: object) -> None:
     """Drop the selected rows of pg_replication_slots, and end their senders. Raises ObjectInUseError if one stays."""
-    slots, deadline = f"FROM pg_replication_slots WHERE {condition}", time.monotonic() + _RELEASE_SECONDS
+    slots = f"FROM pg_replication_slots WHERE {condition}"
+    deadline = time.monotonic() + _RELEASE_SECONDS
     while True:
         is_last = time.monotonic() > deadline  # One slow attempt must not use up the whole wait.
         with suppress(asyncpg.InsufficientPrivilegeError):  # Another login's sender exits by itself.

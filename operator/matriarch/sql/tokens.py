@@ -73,11 +73,13 @@ def scan(sql: str, engine: Engine) -> Iterator[tuple[str, int, int]]:
     position = 0
     while found := _DELIMITERS[engine].search(sql, position):
         yield "other", position, found.start()
-        kind, position = found.lastgroup or "other", found.end()
+        kind = found.lastgroup or "other"
+        position = found.end()
         if found[0] == "/*":
             end = _comment_end(sql, position, engine)
             # An unterminated comment is an error in PostgreSQL, which the server must get to see.
-            kind, position = "other" if end is None and engine == "postgresql" else kind, end or len(sql)
+            kind = "other" if end is None and engine == "postgresql" else kind
+            position = end or len(sql)
         yield kind, found.start(), position
     yield "other", position, len(sql)
     yield "end", len(sql), len(sql)

@@ -105,7 +105,8 @@ def _split_userinfo(text: str) -> tuple[str, str]:
         # For libpq, the first slash starts the database name.
         short_userinfo, short_at, hosts = userinfo.partition("/")[0].rpartition("@")
         if ":" not in userinfo:
-            userinfo, at = short_userinfo, short_at
+            userinfo = short_userinfo
+            at = short_at
         elif "/" not in location and _parse_hosts(hosts) is not None:
             raise _invalid(
                 f"its last @ may end the password or belong to the database name or a parameter. {_ESCAPE} "

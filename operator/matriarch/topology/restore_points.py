@@ -88,7 +88,8 @@ async def read_archivers(members: Members) -> dict[str, asyncpg.Record]:
 
 async def create_point(members: Members, name: str) -> CreatedPoint:
     """Create the point, and close its WAL segments. After Unavailable, try again with another name."""
-    layout, before = await read_layout(members), await read_archivers(members)
+    layout = await read_layout(members)
+    before = await read_archivers(members)
     await cast("ShardingEngine", load_engine(members.topology.engine)).create_restore_point(members, name)
     after = await _query_all(members, "SELECT pg_current_wal_flush_lsn()::text, pg_walfile_name(pg_switch_wal() - 1)")
     if layout != await read_layout(members) or any(before[m]["segment"][:8] != after[m][1][:8] for m in before):

@@ -38,7 +38,8 @@ class Column:
 
 
 def _is_widened(old_type: str, new_type: str) -> bool:
-    old, new = _SIZED_TYPE.fullmatch(old_type), _SIZED_TYPE.fullmatch(new_type)
+    old = _SIZED_TYPE.fullmatch(old_type)
+    new = _SIZED_TYPE.fullmatch(new_type)
     if not old or not new or old["numeric"] != new["numeric"]:
         return False
     return not new["size"] or (old["scale"] == new["scale"] and float(old["size"] or math.inf) <= int(new["size"]))
@@ -207,7 +208,8 @@ async def read_foreign_keys(session: Session, oids: list[int]) -> list[ForeignKe
     for key in await keys.read_foreign_keys(session, keys.FROM_OR_TO, await session.fetchval(_WITH_ANCESTORS, oids)):
         if not key.is_enforced:
             continue
-        child, parent = await read_relation(session, key.child.oid), await read_relation(session, key.parent.oid)
+        child = await read_relation(session, key.child.oid)
+        parent = await read_relation(session, key.parent.oid)
         if key.is_temporal:
             raise cannot_undo(f"Undo cannot check the temporal foreign key {key.name} of {child.name}.")
         own, referenced = [await session.fetchval(_QUOTED, names) for names in (key.columns, key.parent_columns)]

@@ -33,7 +33,9 @@ class OpenDdl:
         records = [each for xid in chain((end.xid,), end.subtransactions) for each in self._records.pop(xid, ())]
         if not records:
             return None
-        ddl, new_types, deleted_types = TransactionDdl(), set[object](), set[object]()
+        ddl = TransactionDdl()
+        new_types = set[object]()
+        deleted_types = set[object]()
         by_kind = {"lock": ddl.locked, "create": ddl.created, "truncate": ddl.truncated}
         for record in records:
             if isinstance(record, RelationEvent):

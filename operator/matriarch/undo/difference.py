@@ -130,9 +130,11 @@ async def write_difference(
     await after.copy_to_table("links", columns=["file", "old", "new"], source=footprint.links)
     # An open transaction notices new catalog entries, such as that function, only when it takes a new lock.
     await snapshots.before.execute("LOCK pg_roles IN ACCESS SHARE MODE")
-    tables, rows = [], 0
+    tables = []
+    rows = 0
     for oid in dict.fromkeys(leaf.relation.root for leaf in leaves):
-        root, columns = await catalog.read_relation(after, oid), await catalog.read_columns(after, oid)
+        root = await catalog.read_relation(after, oid)
+        columns = await catalog.read_columns(after, oid)
         own = [leaf for leaf in leaves if leaf.relation.root == oid]
         table = TableDifference(root, columns, own, folder / f"rows-{oid}")
         if count := await _write_rows(snapshots, table, footprint.commit.xid, rows):
@@ -144,8 +146,12 @@ async def write_difference(
 async def _classify(
     snapshots: Snapshots, footprint: Footprint, skip_tables: Collection[str]
 ) -> tuple[list[WrittenLeaf], list[str]]:
-    after, leaves, warnings, problems = snapshots.after, [], [], []
-    altered, unmatched = set[str](), set(skip_tables)
+    after = snapshots.after
+    leaves = []
+    warnings = []
+    problems = []
+    altered = set[str]()
+    unmatched = set(skip_tables)
     for (database, file), blocks in footprint.blocks.items():
         row = await after.fetchrow(_WRITTEN, database, file)
         if row is None:
@@ -235,7 +241,8 @@ async def _write_rows(snapshots: Snapshots, table: TableDifference, xid: int, fi
         return f"SELECT * FROM matriarch_undo_reader.versions({literal(query)})"
 
     after = snapshots.after
-    old, new = versions("t.xmax <> 0"), versions(f"age(t.xmin) <= age('{xid}'::xid)")
+    old = versions("t.xmax <> 0")
+    new = versions(f"age(t.xmin) <= age('{xid}'::xid)")
     await snapshots.before.copy_from_query(old, output=table.file, format="binary")
     await after.execute(f"CREATE TEMP TABLE after AS {new}; CREATE TEMP TABLE before (LIKE after)")
     await after.copy_to_table("before", source=table.file, format="binary")

@@ -77,7 +77,8 @@ def find_footprint(wal: ArchivedWal, xid: int, folder: Path) -> Footprint:
         for record in wal.read(horizon.lsn, commit.lsn // SEGMENT_SIZE + 1, rows=True):
             if not isinstance(record, RowChange) or not is_own(record.xid):
                 continue
-            written, fields = blocks[record.relation], record.fields
+            written = blocks[record.relation]
+            fields = record.fields
             file, block = fields.group("file", "block")
             written.add(int(block))
             if record.kind == "update":

@@ -43,7 +43,8 @@ async def _run_and_report(job: Job, task: UndoTask) -> Result:
 
 
 async def _run(job: Job, task: UndoTask, *, samples: int) -> UndoReport:
-    live, source = live_server(job), RecoverySource.of_job(job, task.folder, allow_unencrypted=task.allow_unencrypted)
+    live = live_server(job)
+    source = RecoverySource.of_job(job, task.folder, allow_unencrypted=task.allow_unencrypted)
     try:
         return await run_task(live, source, task, samples=samples)
     except asyncpg.PostgresError as error:  # the runner would log its text, which can quote a row

@@ -70,7 +70,8 @@ class RowChange:
 
     def link(self) -> bytes:
         """Return COPY text for an update or a delete: the kind, the file number, the old TID and the new one."""
-        fields, at = self.fields, b"(%b,%b)" % self.fields.group("block", "item")
+        fields = self.fields
+        at = b"(%b,%b)" % self.fields.group("block", "item")
         tids = (b"(%d,%b)" % (self.old_block, fields["old_item"]), at) if self.kind == "update" else (at, b"\\N")
         return b"\t".join((self.kind.encode(), fields["file"], *tids))
 
@@ -128,7 +129,8 @@ def parse_record(line: bytes) -> Record | None:
     """Return None for a record that undo does not need. Raises Refused for an unknown format."""
     if (header := _HEADER.match(line)) is None:
         return None  # the continuation of a name with a line break
-    name, at = header[4], header.end()
+    name = header[4]
+    at = header.end()
     if name in _ROW_CHANGES:
         kind, pattern = _ROW_CHANGES[name]
         if fields := pattern.search(line, at):
@@ -136,7 +138,8 @@ def parse_record(line: bytes) -> Record | None:
             return RowChange(int(header[1]), "move" if is_move else kind, fields)
     elif name in _ENDS:
         if end := _END.match(line, at):
-            listed, statistics = _SUBTRANSACTIONS.search(line, at), _DROPPED.search(line, at)
+            listed = _SUBTRANSACTIONS.search(line, at)
+            statistics = _DROPPED.search(line, at)
             dropped = [each.split(b"/") for each in statistics[1].split()] if statistics else []
             return TransactionEnd(
                 xid=int(end[1] or header[1]),

@@ -79,7 +79,8 @@ class _Mistake:
 
 
 async def run_task(server: Server, source: RecoverySource, task: UndoTask, *, samples: int) -> UndoReport:
-    since, until = datetime.fromisoformat(task.since), datetime.fromisoformat(task.until) if task.until else None
+    since = datetime.fromisoformat(task.since)
+    until = datetime.fromisoformat(task.until) if task.until else None
     mistake: int | Span | None = task.transaction
     if task.whole_span and until:
         mistake = Span(since, until, task.tables, task.columns, task.delete_inserted, task.database)
@@ -99,7 +100,8 @@ async def list_transactions(server: Server, source: RecoverySource, request: Lis
             newest = await live.archive_current_wal(session)
         source.tracker.step("Searching")
         wal = await in_thread(lambda: ArchivedWal(source, facts, folder))
-        reader, omitted = CommitReader(wal, request, folder), frozenset[str]()
+        reader = CommitReader(wal, request, folder)
+        omitted = frozenset[str]()
         for oid, database in facts.databases.items():
             if database != "template1":  # A session there would block CREATE DATABASE.
                 async with live.superuser_session(server, database) as session:
@@ -126,7 +128,8 @@ async def undo(
     with _workspace(source) as folder:
         source.tracker.step("Archiving")
         async with live.superuser_session(server) as session:
-            facts, target = await live.read_live_facts(session), request.mistake
+            facts = await live.read_live_facts(session)
+            target = request.mistake
             if isinstance(target, int):
                 target = full_xid(target, facts.next_xid)
                 await live.require_committed(session, target)
@@ -158,7 +161,8 @@ async def _read_transaction(
             source.tracker.step("Reading")
             return await write_difference(snapshots, footprint, skip_tables, folder)
 
-    (tables, warnings), commit = await try_without(unrelated, read), footprint.commit
+    tables, warnings = await try_without(unrelated, read)
+    commit = footprint.commit
     result = UndoResult(
         outcome="Previewed", transaction=xid, committed=commit.timestamp, database=database, warnings=tuple(warnings)
     )
@@ -229,7 +233,8 @@ async def _check_database(session: Session, database: str) -> None:
 async def _require_same_history(session: Session, before: live.LiveFacts, mistake: _Mistake) -> None:
     if await session.fetchval("SELECT pg_is_in_recovery()"):
         raise Unavailable("the server is a standby now")
-    now, oid = await live.read_live_facts(session), mistake.database
+    now = await live.read_live_facts(session)
+    oid = mistake.database
     position = canonical(WalPosition(before.timeline, mistake.last_commit + 1), before.history)
     is_same = (now.system, now.databases.get(oid)) == (before.system, before.databases[oid])
     if not is_same or not follows(position, now.timeline, now.history):
@@ -248,14 +253,18 @@ async def _revert_with_retries(
     folder: Path,
 ) -> tuple[UndoResult, tuple[RowSample, ...]]:
     """Repeat the transaction after contention or a failover. The marker shows if an unanswered commit succeeded."""
-    unconfirmed, attempts, deadline = None, 0, None
-    tables, result = mistake.tables, mistake.result
+    unconfirmed = None
+    attempts = 0
+    deadline = None
+    tables = mistake.tables
+    result = mistake.result
     blocks = {(mistake.database, leaf.file_number): leaf.blocks for table in tables for leaf in table.leaves}
     while True:
         try:
             async with live.superuser_session(server, result.database) as session:
                 await _require_same_history(session, facts, mistake)
-                attempts, deadline = attempts + 1, None
+                attempts = attempts + 1
+                deadline = None
                 load_later = partial(load_later_writes, session, source, blocks, mistake.last_commit, folder)
                 done, samples = await revert(session, mistake.name, tables, request, result, source.tracker, load_later)
                 if done.outcome == "AlreadyUndone" and unconfirmed:
@@ -265,7 +274,8 @@ async def _revert_with_retries(
                 await session.execute("COMMIT" if done.outcome == "Applied" else "ROLLBACK", timeout=RECONNECT_WAIT)
                 return done, samples
         except (Unavailable, *_CONTENTION, *live.CONNECTION_ERRORS) as error:
-            why, deadline = live.error_without_values(error), deadline or time.monotonic() + RECONNECT_WAIT
+            why = live.error_without_values(error)
+            deadline = deadline or time.monotonic() + RECONNECT_WAIT
             # Someone who cancels the statement wants its locks released for good.
             if attempts >= ATTEMPTS or time.monotonic() > deadline or isinstance(error, asyncpg.QueryCanceledError):
                 state = "It is unknown whether it was committed" if unconfirmed else "Nothing was changed"

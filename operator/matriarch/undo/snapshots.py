@@ -87,7 +87,8 @@ class _WithholdingFetcher(PlanFetcher):
             return found
         # A standby asks again and again for a segment in which it cannot continue.
         if text[8:] > self.newest[8:]:
-            self.newest, self.repeats = text, 0
+            self.newest = text
+            self.repeats = 0
         self.repeats += text == self.newest
         kept = SEGMENT_SIZE if self.withheld_from is None else self.withheld_from - segment_start(text)
         if found.word == "ok" and 0 < kept < SEGMENT_SIZE:
@@ -128,16 +129,19 @@ class Standby:
         await self._replay(None, "NOT pg_is_in_recovery()")
 
     async def _replay(self, withheld_from: int | None, is_done: str) -> None:
-        self._fetcher.withheld_from, self._fetcher.repeats = withheld_from, 0
+        self._fetcher.withheld_from = withheld_from
+        self._fetcher.repeats = 0
         self._fetcher.resume()
         await explaining_wal_failures(partial(self._wait_until, is_done), self._fetcher.failures)
 
     async def _wait_until(self, is_done: str) -> None:
-        place, fetcher = self._place, self._fetcher
+        place = self._place
+        fetcher = self._fetcher
         query = f"SELECT {is_done}, pg_last_wal_replay_lsn()"
         while True:
             await asyncio.sleep(_POLL)
-            is_stuck, is_open = fetcher.repeats > _STUCK_AFTER, False
+            is_stuck = fetcher.repeats > _STUCK_AFTER
+            is_open = False
             try:
                 place.check_running()
                 async with place.server.session("postgres", name="matriarch undo") as session:
@@ -172,7 +176,8 @@ async def paused_standby(
         plan = await in_thread(partial(_plan, source, wal, first.lsn, last, ended_by))
         async with restored_files(source, plan, omitted) as place:
             fetcher = _WithholdingFetcher(source, plan, place)
-            standby, fetcher.withheld_from = Standby(place, fetcher, omitted, first), first.lsn
+            standby = Standby(place, fetcher, omitted, first)
+            fetcher.withheld_from = first.lsn
             (place.data / "recovery.signal").rename(place.data / "standby.signal")
             place.overrides |= _STANDBY
             async with fetcher.serving():
@@ -223,7 +228,8 @@ def can_reach(source: RecoverySource, wal: ArchivedWal, lsn: int) -> bool:
 
 
 def _plan(source: RecoverySource, wal: ArchivedWal, first: int, last: int, ended_by: int) -> RecoveryPlan:
-    store, target = source.open(), Target("lsn", format_lsn(last))
+    store = source.open()
+    target = Target("lsn", format_lsn(last))
     try:
         manifest, _ = choose_backup(store, source.keys, Target("lsn", format_lsn(ended_by)), wal.archive)
     except Refused as error:

@@ -44,7 +44,8 @@ class ArchivedWal:
             )
         self._begins = [(live.history[0].parent if live.history else live.timeline, 0)]
         self._begins += [(switch.timeline, switch.lsn // SEGMENT_SIZE) for switch in live.history]
-        whole, timelines = read_archive(store, source.keys, live.system), dict(self._begins)
+        whole = read_archive(store, source.keys, live.system)
+        timelines = dict(self._begins)
         self.archive = replace(
             whole,
             histories={t: history for t, history in whole.histories.items() if t in timelines},
@@ -64,7 +65,9 @@ class ArchivedWal:
                 reason=Reason.VERSION_UNSUPPORTED,
             )
         self.live, self.last = live, max(self.stored)
-        self._source, self._folder, self._repository = source, folder, source.open_wal(live.system)
+        self._source = source
+        self._folder = folder
+        self._repository = source.open_wal(live.system)
         self._cached: dict[int, Path] = {}
 
     def name(self, number: int) -> str:
@@ -81,12 +84,16 @@ class ArchivedWal:
 
     def read(self, start: int, until: int | None = None, *, rows: bool = False) -> Iterator[Record]:
         """Yield the records from the LSN `start` up to the segment `until`, a gap, or the end of the archive."""
-        end, size, is_resumed = start // SEGMENT_SIZE, 1, False
+        end = start // SEGMENT_SIZE
+        size = 1
+        is_resumed = False
         limit = min(self.first_missing(end), until or self.last + 1)
         while end < limit:
-            end, size = min(end + size, limit), min(2 * size, _BATCH)
+            end = min(end + size, limit)
+            size = min(2 * size, _BATCH)
             # A record can span batches, so each batch starts again at the last record of the previous one.
-            lines, last = self._dump(start, end, rows=rows), b""
+            lines = self._dump(start, end, rows=rows)
+            last = b""
             if is_resumed:
                 next(lines, None)
             for line in lines:
@@ -95,7 +102,8 @@ class ArchivedWal:
                 if (record := parse_record(line)) is not None:
                     yield record
             if (lsn := record_lsn(last)) is not None:
-                start, is_resumed = lsn, True
+                start = lsn
+                is_resumed = True
 
     def read_until(self, start: int, until: datetime | None, *, rows: bool = False) -> Iterator[Record]:
         """Like `read`, but stop soon after the time `until`."""
@@ -127,17 +135,23 @@ class ArchivedWal:
         Mistakes are usually recent, so the search goes back in growing steps before it bisects.
         """
         numbers = list(self.stored)
-        low, high, step, best = 0, len(numbers), 1, None
+        low = 0
+        high = len(numbers)
+        step = 1
+        best = None
         while low < high:
-            middle, step = max((low + high) // 2, high - step), 2 * step
-            found, index = None, middle
+            middle = max((low + high) // 2, high - step)
+            step = 2 * step
+            found = None
+            index = middle
             while found is None and index < high:  # once for each run of segments between gaps
                 found = self.first_horizon(numbers[index], numbers[high - 1] + 1)
                 index += self.first_missing(numbers[index]) - numbers[index]
             if found is None or self.full_xid(found.next_xid) > xid:
                 high = middle
             else:
-                best, low = found, numbers.index(found.lsn // SEGMENT_SIZE) + 1
+                best = found
+                low = numbers.index(found.lsn // SEGMENT_SIZE) + 1
         return best
 
     def _download(self, numbers: range) -> None:
@@ -159,7 +173,8 @@ class ArchivedWal:
         managers = ("Transaction", "Standby", "XLOG", *(("Heap", "Heap2", "Storage") if rows else ()))
         command = [find_tool("pg_waldump", self.live.major), f"--path={self._folder}", f"--start={format_lsn(start)}"]
         command += [f"--end={format_lsn(end * SEGMENT_SIZE)}", *(f"--rmgr={name}" for name in managers)]
-        environment, pipe = {"PATH": os.environ.get("PATH", ""), "LC_ALL": "C", "TZ": "UTC"}, subprocess.PIPE
+        environment = {"PATH": os.environ.get("PATH", ""), "LC_ALL": "C", "TZ": "UTC"}
+        pipe = subprocess.PIPE
         with subprocess.Popen(command, env=environment, stdin=subprocess.DEVNULL, stdout=pipe, stderr=pipe) as process:
             assert process.stdout is not None
             timer = threading.Timer(_DUMP_TIMEOUT, process.kill)

@@ -33,7 +33,9 @@ log = logging.getLogger(__name__)
 async def run(stop: asyncio.Event, *, name: str, folder: Path | None, port: int) -> None:
     """Serve until `stop` is set. `name` is the Service's name, and `folder` holds a user-supplied certificate."""
     where = connection()
-    kube, tls, ready = Kube(where, manager=MANAGER), Tls(), asyncio.Event()
+    kube = Kube(where, manager=MANAGER)
+    tls = Tls()
+    ready = asyncio.Event()
     app = application(Kubernetes(where).backend_for)
     runner = web.AppRunner(app, access_log=None, shutdown_timeout=SHUTDOWN_TIMEOUT)
     source = mounted_certificate(folder) if folder is not None else generated_certificate(kube, name)
@@ -60,7 +62,8 @@ async def run(stop: asyncio.Event, *, name: str, folder: Path | None, port: int)
 
 
 async def _main() -> None:
-    stop, loop = asyncio.Event(), asyncio.get_running_loop()
+    stop = asyncio.Event()
+    loop = asyncio.get_running_loop()
     for number in (signal.SIGTERM, signal.SIGINT):
         loop.add_signal_handler(number, stop.set)
     folder = os.environ.get("MATRIARCH_WEB_TLS")

@@ -106,7 +106,8 @@ async def _publish(kube: Kube, name: str, authority: str) -> None:
 def renew_if_due(data: Mapping[str, str], hosts: list[str], now: datetime) -> dict[str, str] | None:
     """Return the Secret's new contents, or None if no renewal is needed. The first host is the common name."""
     authority, leaf = (pki.Pair(data[f"{part}.crt"], data[f"{part}.key"]) for part in ("ca", "tls"))
-    signer, found = pki.describe(authority.certificate), pki.describe(leaf.certificate)
+    signer = pki.describe(authority.certificate)
+    found = pki.describe(leaf.certificate)
     if signer is None or signer.due(now) or not pki.key_matches(authority):
         authority = pki.create_ca(hosts[0], "api", now)
     elif (

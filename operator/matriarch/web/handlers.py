@@ -58,8 +58,10 @@ def _health_response(body: Mapping[str, Any]) -> web.Response:
 
 async def start_backup_or_restore(backend: Backend, call: Call) -> web.Response:
     request = requests.parse_request(call.body, call.parameters, call.idempotency_key)
-    started, is_restore = await backend.submit(_selection(request.given), request), request.kind == "Restore"
-    response, default = _accepted(started), waiting.MAX_WAIT if is_restore and call.waits_for_restores else 0
+    started = await backend.submit(_selection(request.given), request)
+    is_restore = request.kind == "Restore"
+    response = _accepted(started)
+    default = waiting.MAX_WAIT if is_restore and call.waits_for_restores else 0
     if seconds := default if call.wait is None else call.wait:
         read = backend.restore if is_restore else backend.backup
         response.body = waiting.final_state(started, lambda: read(started["namespace"], started["name"]), seconds)

@@ -62,7 +62,8 @@ def require_replication(summary: models.ClusterSummary) -> None:
 
 
 def replication_health(overview: models.Overview) -> models.ReplicationHealth:
-    summary, replication = overview["summary"], overview["replication"]
+    summary = overview["summary"]
+    replication = overview["replication"]
     replicas = [node for node in replication["nodes"] if node["name"] != replication["primary"]]
     ready = sum(node["ready"] for node in replicas)
     found = [summary["message"]] if summary["health"] == "unavailable" else []

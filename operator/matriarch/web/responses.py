@@ -49,7 +49,8 @@ def backup(
     obj: Object, *, proven: frozenset[str] = frozenset(), expiring: Mapping[str, models.Time] | None = None
 ) -> models.Backup:
     """Return the response for one Backup. `expiring` maps file names to the time when retention deletes them."""
-    status, metadata = records.status(obj), obj["metadata"]
+    status = records.status(obj)
+    metadata = obj["metadata"]
     file = status.get("backupName")
     return {
         "backupId": file,
@@ -77,7 +78,9 @@ def backup(
 
 
 def restore(obj: Object) -> models.Restore:
-    status, metadata, spec = records.status(obj), obj["metadata"], obj["spec"]
+    status = records.status(obj)
+    metadata = obj["metadata"]
+    spec = obj["spec"]
     return {
         "backupId": status.get("backupName"),
         "backup": (spec["source"].get("backup") or {}).get("name"),
@@ -118,7 +121,8 @@ def backups(
 def health(cluster: Object, schedules: Iterable[Object], now: datetime) -> models.Health:
     """Return the health response. `healthy` needs positive evidence, so it is false while the state is unknown."""
     status = records.status(cluster)
-    last, archive = status.get("backup") or {}, status.get("walArchive")
+    last = status.get("backup") or {}
+    archive = status.get("walArchive")
     runs = [
         (records.status(s)["nextRun"], s["metadata"]["name"])
         for s in schedules
@@ -170,7 +174,8 @@ def migrations(cluster: Object, found: Iterable[Object]) -> models.Migrations:
 
 
 def _migration(obj: Object) -> models.Migration:
-    status, ready = records.status(obj), _condition(obj, "Ready")
+    status = records.status(obj)
+    ready = _condition(obj, "Ready")
     current = status.get("observedGeneration") == obj["metadata"]["generation"]
     history = status.get("history") or {}
     return {

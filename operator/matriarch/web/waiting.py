@@ -33,7 +33,8 @@ async def final_state(
     state: Mapping[str, Any], poll: Callable[[], Awaitable[Mapping[str, Any]]], seconds: float
 ) -> AsyncIterator[bytes]:
     """Yield the body. After `seconds`, it has the last state that was seen."""
-    deadline, pause = time.monotonic() + seconds, 0.05
+    deadline = time.monotonic() + seconds
+    pause = 0.05
     while not state["completed"] and state["state"] != "Failed" and (left := deadline - time.monotonic()) > 0:
         yield b" "
         await asyncio.sleep(min(pause, left))

@@ -168,12 +168,14 @@ async def test_no_instance_starts_before_a_physical_restore(orders: Orders, worl
 
 @pytest.mark.parametrize("missing", ["", "Later writes were not restored."])
 async def test_the_last_commit_and_later_writes_are_reported(orders: Orders, world: World, missing: str) -> None:
-    name, result = (await orders.restoring("physical"))["metadata"]["name"], recovered(file_of(2))
+    name = (await orders.restoring("physical"))["metadata"]["name"]
+    result = recovered(file_of(2))
     (job,) = await world.jobs("restore")
     await world.finish(job, replace(result, recover=replace(result.recover, not_restored=missing)))
     await world.look("Restore", name)
     await serve(world, "orders")
-    restore, cluster = await world.look("Restore", name), await orders.reconcile()
+    restore = await world.look("Restore", name)
+    cluster = await orders.reconcile()
     assert result.recover.last_commit in cluster["status"]["bootstrap"]["message"]
     world.env.ahead[0] = 600  # the first backup is no longer awaited
     cluster = await orders.reconcile()

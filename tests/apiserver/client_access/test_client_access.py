@@ -47,11 +47,13 @@ async def agent_config(world: ClusterWorld) -> ClusterConfig:
 async def test_a_ca_is_trusted_before_its_certificate_is_served(
     cluster_world: ClusterWorld, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    world, ca = cluster_world, company_ca()
+    world = cluster_world
+    ca = company_ca()
     await world.create(instances=1, tls=TLS, pooler={})
     assert await reconciled_reason(world) == "SecretMissing"
     await world.reconcile()
-    pod, cluster_ca = await world.get("Pod", "orders-1"), await value(world, "orders-ca", "ca.crt")
+    pod = await world.get("Pod", "orders-1")
+    cluster_ca = await value(world, "orders-ca", "ca.crt")
 
     values = issue(ca, dns_names("orders", world.namespace))
     await write_certificate(world, values)
@@ -75,9 +77,11 @@ async def test_a_ca_is_trusted_before_its_certificate_is_served(
 
 
 async def test_a_renewal_is_copied_and_a_bad_secret_keeps_the_last_certificate(cluster_world: ClusterWorld) -> None:
-    world, ca = cluster_world, company_ca()
+    world = cluster_world
+    ca = company_ca()
     names = dns_names("orders", world.namespace)
-    first, renewed = issue(ca, names), issue(ca, names)
+    first = issue(ca, names)
+    renewed = issue(ca, names)
     await write_certificate(world, first)
     await world.create(instances=1, tls=TLS)
     assert await reconciled_reason(world) == "InUse"
@@ -104,7 +108,8 @@ async def test_a_renewal_is_copied_and_a_bad_secret_keeps_the_last_certificate(c
 
 
 async def test_rules_and_locale_reach_the_agents_and_a_bad_line_does_not(cluster_world: ClusterWorld) -> None:
-    world, rule = cluster_world, "hostssl app app 10.0.0.0/8 reject"
+    world = cluster_world
+    rule = "hostssl app app 10.0.0.0/8 reject"
     await world.create(instances=1, pgHba=[f"{rule} # office"], bootstrap={"locale": "de-DE", "localeProvider": "icu"})
     await world.reconcile()
     await world.change(pgHba=["host all all 10.0.0.0/33 md5"])

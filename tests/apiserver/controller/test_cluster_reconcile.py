@@ -173,7 +173,8 @@ async def test_a_controller_that_dies_anywhere_leaves_what_the_next_one_finishes
     cluster_world: ClusterWorld, step: int
 ) -> None:
     await cluster_world.create()
-    cluster_world.kube.changes, cluster_world.kube.dies_before = 0, step
+    cluster_world.kube.changes = 0
+    cluster_world.kube.dies_before = step
     try:
         await cluster_world.reconcile()
     except Dying:
@@ -202,7 +203,8 @@ class TestDrift:
     async def test_deleted_and_changed_objects_are_restored(self, cluster_world: ClusterWorld) -> None:
         await cluster_world.create()
         await cluster_world.reconcile()
-        kube, ns = cluster_world.kube, cluster_world.namespace
+        kube = cluster_world.kube
+        ns = cluster_world.namespace
         await kube.delete("Service", ns, "orders-rw")
         await kube.delete("Secret", ns, "orders-2-tls")
         await kube.patch("Role", ns, "orders", {"rules": []})
@@ -218,7 +220,8 @@ class TestDrift:
     async def test_endpoints_belong_to_the_agents(self, cluster_world: ClusterWorld) -> None:
         await cluster_world.create()
         await cluster_world.reconcile()
-        kube, ns = cluster_world.kube, cluster_world.namespace
+        kube = cluster_world.kube
+        ns = cluster_world.namespace
         endpoints = [{"addresses": ["10.1.2.3"], "conditions": {"ready": True}}]
         merge: dict[str, Any] = {"metadata": {"annotations": {"matriarch.dev/epoch": "7"}}, "endpoints": endpoints}
         await kube.patch("EndpointSlice", ns, "orders-rw", merge)
@@ -234,7 +237,8 @@ class TestDrift:
     async def test_a_password_is_kept_and_its_forms_follow_it(self, cluster_world: ClusterWorld) -> None:
         await cluster_world.create()
         await cluster_world.reconcile()
-        kube, ns = cluster_world.kube, cluster_world.namespace
+        kube = cluster_world.kube
+        ns = cluster_world.namespace
         await kube.patch("Secret", ns, "orders-app", {"stringData": {"password": "p:w/1"}, "data": {"uri": None}})
         await cluster_world.reconcile()
         app = await cluster_world.get("Secret", "orders-app")

@@ -48,9 +48,12 @@ async def controller(
     world: ClusterWorld, name: str, client: type[Kube] = Kube
 ) -> AsyncIterator[tuple[asyncio.Task[None], asyncio.Event, Health]]:
     """One controller in this process, with a client of its own."""
-    kube, agents, queue = client(world.kube._connection, manager=MANAGER), AgentClient(), WorkQueue()
+    kube = client(world.kube._connection, manager=MANAGER)
+    agents = AgentClient()
+    queue = WorkQueue()
     settings = replace(world.env.settings, pod_name=name)
-    health, stop = Health(queue), asyncio.Event()
+    health = Health(queue)
+    stop = asyncio.Event()
     env = Env(kube, agents, Recorder(kube, MANAGER), queue, settings)
     task = asyncio.create_task(run(env, stop, health=health))
     try:

@@ -105,7 +105,8 @@ def test_a_good_spec_is_stored_as_it_was_written(
     stored = http.get(kind, namespace, "orders")
     assert stored["spec"] == obj["spec"], "the API server must add nothing: Git would see a difference"
     assert stored["status"] == {"observedGeneration": -1}
-    read, asked = MODELS[kind].model_validate(stored), MODELS[kind].model_validate(obj)
+    read = MODELS[kind].model_validate(stored)
+    asked = MODELS[kind].model_validate(obj)
     assert read.spec == asked.spec  # type: ignore[attr-defined]  # every kind has one
     again = http.apply(obj, namespace, "git")
     assert again.code == 200

@@ -186,7 +186,8 @@ class TestWatch:
         await kube.create(config_map(namespace, "gone"))
         await kube.create(config_map(namespace, "stays"))
         seen = asyncio.Queue[tuple[str, str]]()
-        real, streams = kube.stream, 0
+        real = kube.stream
+        streams = 0
 
         async def stream(*args: object, **kwargs: object) -> AsyncIterator[bytes]:
             nonlocal streams
@@ -237,7 +238,8 @@ class TestLeadership:
     async def test_one_is_active_and_the_other_follows_a_clean_exit_at_once(self, kube: Kube, namespace: str) -> None:
         one, two = (Leadership(kube, namespace, "lock", i, duration=30.0) for i in ("one", "two"))
         order: list[str] = []
-        let_go, led = asyncio.Event(), asyncio.Event()
+        let_go = asyncio.Event()
+        led = asyncio.Event()
 
         async def lead(who: Leadership, until: asyncio.Event | None) -> None:
             async with who.held():

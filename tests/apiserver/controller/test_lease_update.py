@@ -14,7 +14,8 @@ __all__ = ["cluster_world"]
 
 
 async def test_only_a_renewal_may_come_between_the_read_and_the_write(cluster_world: ClusterWorld) -> None:
-    kube, position = cluster_world.kube, WalPosition(1, 4096)
+    kube = cluster_world.kube
+    position = WalPosition(1, 4096)
     await cluster_world.create()
     await cluster_world.reconcile()
     read = from_manifest(await cluster_world.get("Lease", "orders"))

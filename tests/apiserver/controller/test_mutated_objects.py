@@ -75,7 +75,8 @@ async def rewriting(cluster_world: ClusterWorld, kubectl: Kubectl, tmp_path: Pat
         "admissionReviewVersions": ["v1"],
         "sideEffects": "None",
     }
-    kind, version = "MutatingWebhookConfiguration", "admissionregistration.k8s.io/v1"
+    kind = "MutatingWebhookConfiguration"
+    version = "admissionregistration.k8s.io/v1"
     made = {"apiVersion": version, "kind": kind, "metadata": {"name": name}, "webhooks": [webhook]}
     kubectl.run("create", "-f", "-", stdin=json.dumps(made))
     yield cluster_world

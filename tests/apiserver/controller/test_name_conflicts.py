@@ -82,7 +82,8 @@ async def test_it_begins_when_the_name_is_free(cluster_world: ClusterWorld) -> N
 async def test_a_cluster_that_runs_goes_on_without(cluster_world: ClusterWorld) -> None:
     await cluster_world.create()
     await cluster_world.reconcile(2)
-    kube, ns = cluster_world.kube, cluster_world.namespace
+    kube = cluster_world.kube
+    ns = cluster_world.namespace
     for kind, name in (("Secret", "orders-app"), ("Service", "orders-rw"), ("Pod", "orders-3"), ("Role", "orders")):
         await kube.delete(kind, ns, name, grace=0)
     theirs = [await make(cluster_world, "Secret", "orders-app"), await make(cluster_world, "Service", "orders-rw")]
@@ -102,7 +103,8 @@ async def test_deletion_with_the_data_spares_a_secret_that_was_put_in_the_place_
 ) -> None:
     await cluster_world.create(deletionPolicy="Delete")
     await cluster_world.reconcile(2)
-    kube, ns = cluster_world.kube, cluster_world.namespace
+    kube = cluster_world.kube
+    ns = cluster_world.namespace
     await kube.delete("Secret", ns, "orders-app")
     made = await make(cluster_world, "Secret", "orders-app")
     await kube.delete("DatabaseCluster", ns, "orders")
@@ -125,7 +127,8 @@ async def test_secrets_of_the_user_s_are_taken_over_by_their_label(cluster_world
     await cluster_world.create()
     await cluster_world.reconcile(3)
     assert await reason(cluster_world) == "Creating"
-    app, leaf = await cluster_world.get("Secret", "orders-app"), await cluster_world.get("Secret", "orders-1-tls")
+    app = await cluster_world.get("Secret", "orders-app")
+    leaf = await cluster_world.get("Secret", "orders-1-tls")
     assert pki.text(app, "uri").startswith("postgresql://app:theirs@")
     assert pki.text(leaf, "ca.crt") == ca.certificate
 

@@ -25,7 +25,8 @@ async def run_poolers(world: ClusterWorld) -> list[PoolerEndpoint]:
     assert deployment is not None
     endpoints = []
     for number, cluster in enumerate(("orders", "orders", "billing"), 1):
-        name, address = f"pooler-{number}", f"192.0.2.{number}"
+        name = f"pooler-{number}"
+        address = f"192.0.2.{number}"
         metadata = {"name": name, "namespace": world.namespace, "labels": names.pooler_selector(cluster, "rw")}
         await world.kube.create({"kind": "Pod", "metadata": metadata, "spec": deployment["spec"]["template"]["spec"]})
         status = {"podIP": address, "conditions": [{"type": "Ready", "status": "True"}]}
@@ -48,7 +49,8 @@ async def test_the_role_names_exactly_the_clusters_poolers(cluster_world: Cluste
 
 
 async def test_an_outdated_slice_never_empties_the_service(cluster_world: ClusterWorld) -> None:
-    kube, namespace = cluster_world.kube, cluster_world.namespace
+    kube = cluster_world.kube
+    namespace = cluster_world.namespace
     first, second, _ = await run_poolers(cluster_world)
     assert not await mark_not_ready(kube, namespace, replace(first, address="192.0.2.9"), second, "silent")
     assert await mark_not_ready(kube, namespace, first, second, "silent")

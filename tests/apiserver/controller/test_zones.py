@@ -15,7 +15,8 @@ __all__ = ["cluster_world"]
 
 
 async def test_one_of_several_zones_holds_the_quorum(cluster_world: ClusterWorld) -> None:
-    world, kube = cluster_world, cluster_world.kube
+    world = cluster_world
+    kube = cluster_world.kube
     nodes = [f"{world.namespace}-{n}" for n in (1, 2, 3)]
     unprivileged = Kube(replace(connection(), credentials=Credentials(impersonation=(("Impersonate-User", "tenant"),))))
 

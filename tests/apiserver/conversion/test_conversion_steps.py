@@ -108,7 +108,10 @@ async def test_a_bad_backup_creates_no_cluster(cluster_world):
 
 
 async def test_the_service_follows_the_engine_and_the_status_waits_for_the_clients(cluster_world, engine, monkeypatch):
-    world, scripted, effective, disconnect = cluster_world, engine.reconcile, "w1", AsyncMock(return_value=False)
+    world = cluster_world
+    scripted = engine.reconcile
+    effective = "w1"
+    disconnect = AsyncMock(return_value=False)
 
     async def reconcile(*arguments):
         return replace(await scripted(*arguments), home_writer=effective)

@@ -85,7 +85,8 @@ async def test_metadata_follows_the_spec_and_restarts_nothing(cluster_world: Clu
 
 
 async def test_a_service_is_exposed_and_withdrawn(cluster_world: ClusterWorld) -> None:
-    w, public = cluster_world, {"name": "rw", "type": "LoadBalancer"}
+    w = cluster_world
+    public = {"name": "rw", "type": "LoadBalancer"}
     settings = {"loadBalancerSourceRanges": ["203.0.113.0/24"]}
     metadata = [{"service": "rw", "annotations": {"x.io/host": "db"}}]
     await w.create(

@@ -60,7 +60,8 @@ async def test_a_cluster_that_cannot_be_written_to_is_reported_once(cluster_worl
 
 
 async def test_a_warning_is_a_condition_and_one_event_until_it_ends(cluster_world, monkeypatch):
-    world, warning = cluster_world, Condition("CronJobsSeeRows", "False", "FilteredByPolicy", "purge sets no tenant.")
+    world = cluster_world
+    warning = Condition("CronJobsSeeRows", "False", "FilteredByPolicy", "purge sets no tenant.")
     recorded = []
 
     async def record(self, resource, reason, message, *, kind):
@@ -143,7 +144,8 @@ async def test_an_in_place_restore_suspends_a_database_only_once_clients_are_ref
 
 async def test_deletion_waits_for_the_cluster_only_if_there_is_a_database_to_drop(cluster_world):
     await cluster_world.create(hibernate=True)
-    kube, namespace = cluster_world.kube, cluster_world.namespace
+    kube = cluster_world.kube
+    namespace = cluster_world.namespace
     for name in ("app", "shop"):
         await create(cluster_world, "Database", name, {"deletionPolicy": "Delete"}, finalizers=[FINALIZER])
         await kube.delete("Database", namespace, name)
@@ -156,7 +158,8 @@ async def test_deletion_waits_for_the_cluster_only_if_there_is_a_database_to_dro
 
 @pytest.mark.core
 async def test_declared_row_security_makes_the_pooler_reset_sessions(cluster_world):
-    world, kube = cluster_world, cluster_world.kube
+    world = cluster_world
+    kube = cluster_world.kube
 
     async def resets():
         await world.reconcile(3)

@@ -15,7 +15,9 @@ class Imports:
     """The Import `shop` into the cluster `orders`."""
 
     def __init__(self, world):
-        self.world, self.kube, self.namespace = world, world.kube, world.namespace
+        self.world = world
+        self.kube = world.kube
+        self.namespace = world.namespace
         self.exchange = Exchange(world.kube, world.namespace, "shop-import")
 
     async def cluster(self, name, authority=None, password="secret", **spec):

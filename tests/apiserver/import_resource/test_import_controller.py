@@ -46,7 +46,8 @@ async def test_the_life_of_an_import_between_clusters(imports, world):
     await imports.cluster("old", password="hunter2", pooler={"resetSessions": True}, bootstrap={"database": "shop"})
     await imports.cluster("orders", password="hunter3", pooler={})
     assert await imports.reconcile() == "WorkerUnavailable"
-    forward, back = await imports.route("old"), await imports.route("orders")
+    forward = await imports.route("old")
+    back = await imports.route("orders")
     assert (forward["database"], forward["passwords"]) == ("shop", {"app": "hunter3"})
     assert back["url"] == f"postgresql://app:hunter2@old-rw.{world.namespace}.svc/shop"
     deployment = await imports.get("Deployment", "shop-import")

@@ -46,8 +46,12 @@ class Running:
     """Plays the controller's queue and the kubelet."""
 
     def __init__(self, imports, environment):
-        self.imports, self.environment = imports, environment
-        self.worker, self.programs, self.poolers, self.started = None, [], [], 0
+        self.imports = imports
+        self.environment = environment
+        self.worker = None
+        self.programs = []
+        self.poolers = []
+        self.started = 0
 
     async def run(self):
         imports = self.imports
@@ -92,7 +96,8 @@ class Running:
 
 
 def authority_of(server):
-    ca, pem = server.box.ca, serialization.Encoding.PEM
+    ca = server.box.ca
+    pem = serialization.Encoding.PEM
     key = ca.key.private_bytes(pem, serialization.PrivateFormat.PKCS8, serialization.NoEncryption())
     builder = ca._builder(ca.name, ca.key.public_key())  # The controller needs a CA with a key identifier.
     builder = builder.add_extension(x509.BasicConstraints(ca=True, path_length=0), critical=True)
@@ -106,7 +111,8 @@ async def running(imports, source, target, api_server, monkeypatch):
     dump.with_name("pg_restore").write_text(dump.read_text().replace("pg_dump", "pg_restore"))
     dump.with_name("pg_restore").chmod(0o755)
     variables = {"KUBECONFIG": str(api_server.kubeconfig), "PATH": f"{target.box.bin}:{os.environ['PATH']}"}
-    made, servers = Running(imports, os.environ | variables), {"old": source, "shop": target}
+    made = Running(imports, os.environ | variables)
+    servers = {"old": source, "shop": target}
 
     async def pooler_pods(*_):
         return tuple(made.poolers)

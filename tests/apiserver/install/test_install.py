@@ -84,7 +84,8 @@ def _by_name(objects: list[Object]) -> dict[tuple[str, str, str], Object]:
 )
 @pytest.mark.core
 def test_helm_and_kustomize_give_the_same_objects(folder: str, values: list[str]) -> None:
-    by_helm, by_kustomize = _by_name(_template(*values)), _by_name(_kustomize(folder))
+    by_helm = _by_name(_template(*values))
+    by_kustomize = _by_name(_kustomize(folder))
     # Helm makes the namespace by --create-namespace.
     assert by_kustomize.pop(("Namespace", "", NAMESPACE))
     assert set(by_helm) == set(by_kustomize)
@@ -425,10 +426,8 @@ def accounts(kubectl: Kubectl, installed: Path) -> Iterator[str]:
     kubectl.run(
         "create", "rolebinding", "caller", "--role=caller", f"--serviceaccount={namespace}:caller", "-n", namespace
     )
-    caller, forged = (
-        f"--as=system:serviceaccount:{namespace}:caller",
-        _backup("probe", **{"matriarch.dev/schedule": "x"}),
-    )
+    caller = f"--as=system:serviceaccount:{namespace}:caller"
+    forged = _backup("probe", **{"matriarch.dev/schedule": "x"})
     for _ in range(60):  # the API server takes new policies up after a moment
         try:
             kubectl.run("create", "--dry-run=server", "-n", namespace, "-f", "-", caller, stdin=forged)
@@ -465,7 +464,8 @@ def test_a_job_says_how_far_it_is_and_nothing_else(kubectl: Kubectl, accounts: s
 
 
 def test_who_only_makes_backups_pushes_none_out(kubectl: Kubectl, accounts: str) -> None:
-    caller, nightly = f"--as=system:serviceaccount:{accounts}:caller", {"matriarch.dev/schedule": "nightly"}
+    caller = f"--as=system:serviceaccount:{accounts}:caller"
+    nightly = {"matriarch.dev/schedule": "nightly"}
     kubectl.run("create", "-n", accounts, "-f", "-", caller, stdin=_backup("mine"))
     with pytest.raises(KubectlError, match="retention"):
         kubectl.run(

@@ -238,7 +238,8 @@ async def test_a_job_that_vanished_is_made_again_for_the_same_name(world: World)
     assert again["status"]["backupName"] == backup["status"]["backupName"]
     remade = (await world.jobs("backup"))[0]
     assert remade["metadata"]["name"] != job["metadata"]["name"]
-    told, told_before = task_of(remade), task_of(job)
+    told = task_of(remade)
+    told_before = task_of(job)
     assert told.backup == told_before.backup
 
 
@@ -268,7 +269,8 @@ async def test_a_controller_that_dies_before_any_of_its_writes_makes_one_backup(
     await world.credentials()
     await world.cluster()
     await world.make("Backup", "by-hand", {"cluster": "orders"})
-    world.kube.changes, world.kube.dies_before = 0, dies_before
+    world.kube.changes = 0
+    world.kube.dies_before = dies_before
     names = set()
     for _ in range(4):
         with suppress(Dying):

@@ -13,7 +13,9 @@ from matriarch.resources.backup import RESTORE, SCHEDULE_LABEL
 from tests.apiserver.backup_world import KEY_TEXT, S3, World, backup_result, condition, failure
 from tests.apiserver.recovery_world import NEW_SYSTEM, physical
 
-LOGICAL, IN_PLACE, COPY = ["restore"], ["stop-instances", "restore"], ["prepare", "restore"]
+LOGICAL = ["restore"]
+IN_PLACE = ["stop-instances", "restore"]
+COPY = ["prepare", "restore"]
 ARCHIVE = {"stores": [S3], "walArchive": {"store": S3["name"]}}
 
 

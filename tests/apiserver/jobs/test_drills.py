@@ -82,7 +82,8 @@ async def test_a_controller_that_dies_anywhere_makes_one_job_and_one_record(worl
     await world.look("BackupSchedule", "hourly")
     await to(world, schedule["status"]["drill"]["nextRun"])
     ahead = world.env.ahead[0]
-    world.kube.dies_before, world.kube.changes = dies_before, 0
+    world.kube.dies_before = dies_before
+    world.kube.changes = 0
     try:
         await world.look("BackupSchedule", "hourly")
         (job,) = await world.jobs("drill")

@@ -182,7 +182,9 @@ async def test_a_database_that_no_cluster_can_name(world: World) -> None:
 )
 async def test_what_is_refused_changes_nothing(world: World, case: str, reason: str, says: str) -> None:
     await source(world)
-    target, in_place, backup = "again", {}, "good"
+    target = "again"
+    in_place = {}
+    backup = "good"
     if case == "target exists":
         target = "orders"
     elif case == "volumes left":
@@ -197,7 +199,8 @@ async def test_what_is_refused_changes_nothing(world: World, case: str, reason: 
         await world.look("Backup", "bad")
         backup = "bad"
     elif case == "no store for safety":
-        target, in_place = "plain", {"inPlace": {"confirm": "plain"}}
+        target = "plain"
+        in_place = {"inPlace": {"confirm": "plain"}}
         await world.cluster("plain", stores=[])
     before = len(await world.jobs())
     spec = {"source": {"backup": {"name": backup}}, "target": {"cluster": target}, **in_place}
@@ -266,7 +269,8 @@ async def test_a_controller_that_dies_before_any_of_its_writes_restores_once(wor
     """Every write of the way is the last one of some controller; the Jobs that ran are counted by what was let go."""
     await source(world)
     await world.make("Restore", "back", {"source": {"backup": {"name": "good"}}, "target": {"cluster": "again"}})
-    world.kube.changes, world.kube.dies_before = 0, dies_before
+    world.kube.changes = 0
+    world.kube.dies_before = dies_before
     let_go: set[str] = set()
     for _ in range(16):
         with suppress(Dying):

@@ -271,7 +271,8 @@ async def test_a_controller_that_dies_before_any_of_its_writes(world: World, die
     made = await world.make(
         "Restore", "back", restore_of({"backup": {"name": "good"}}, recoveryTarget={"to": "latest"})
     )
-    world.kube.changes, world.kube.dies_before = 0, dies_before
+    world.kube.changes = 0
+    world.kube.dies_before = dies_before
     finished: set[str] = set()
     for _ in range(20):
         with suppress(Dying):
@@ -279,7 +280,8 @@ async def test_a_controller_that_dies_before_any_of_its_writes(world: World, die
         if world.kube.dies_before is not None and world.kube.changes >= world.kube.dies_before:
             world.kube.dies_before = None
             world.forget()
-        spared, world.kube.dies_before = world.kube.dies_before, None
+        spared = world.kube.dies_before
+        world.kube.dies_before = None
         for purpose, result in (("verify", checked), ("restore", recovered)):
             for job in await world.jobs(purpose):
                 if not job.get("status", {}).get("conditions"):

@@ -104,7 +104,8 @@ def same_but_later(now: LeaseState, before: LeaseState) -> bool:
 async def test_summaries_that_an_agent_is_behind_are_in_the_status_and_a_figure(world: World) -> None:
     orders = await orders_of(world)
     told = orders.agents.answers
-    told["orders-2"]["summaries_behind_bytes"], told["orders-3"]["summaries_behind_bytes"] = 5, 1 << 30
+    told["orders-2"]["summaries_behind_bytes"] = 5
+    told["orders-3"]["summaries_behind_bytes"] = 1 << 30
     world.env.ahead[0] += 60  # what moves all the time is written now and then
     await orders.reconcile()
     await world.look_backups("orders")
@@ -447,7 +448,8 @@ async def test_a_controller_that_dies_before_any_of_its_writes(world: World, die
     orders = await orders_of(world)
     await physical(world, "good", 2)
     await world.make("Restore", "back", in_place(recoveryTarget={"to": "latest"}))
-    world.kube.changes, world.kube.dies_before = 0, dies_before
+    world.kube.changes = 0
+    world.kube.dies_before = dies_before
     restored = False
     for _ in range(24):
         with suppress(Dying):
@@ -456,7 +458,8 @@ async def test_a_controller_that_dies_before_any_of_its_writes(world: World, die
         if world.kube.dies_before is not None and world.kube.changes >= world.kube.dies_before:
             world.kube.dies_before = None
             world.forget()
-        spared, world.kube.dies_before = world.kube.dies_before, None
+        spared = world.kube.dies_before
+        world.kube.dies_before = None
         restore = await world.kube.get("Restore", world.namespace, "back")
         assert restore is not None
         if (restore.get("status") or {}).get("phase") == "Complete":

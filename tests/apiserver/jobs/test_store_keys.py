@@ -130,7 +130,8 @@ async def test_the_operator_s_key_is_made_before_any_backup_whichever_store_has_
 ) -> None:
     """So that a person can keep a copy in time."""
     await world.make("Secret", "mine", stringData={"key": KEY_TEXT})
-    other, mine = {"keySecret": {"name": MADE}}, {"keySecret": {"name": "mine"}}
+    other = {"keySecret": {"name": MADE}}
+    mine = {"keySecret": {"name": "mine"}}
     stores = [NEAR | {"encryption": mine}, FAR | {"encryption": mine}]
     stores[made_is_of == "far"]["encryption"] = other
     await world.cluster(stores=stores)

@@ -15,7 +15,8 @@ from matriarch.kube.client import Object
 from matriarch.repository.spec import KnownManifest
 from tests.apiserver.backup_world import S3, SHA, Dying, World, backup_result, condition, task
 
-HOUR, DAY = 3600.0, 86_400.0
+HOUR = 3600.0
+DAY = 86_400.0
 STORE: Object = {"name": "offsite", "s3": {**S3["s3"], "deleteCredentials": {"secretName": "s3-delete"}}}
 SEGMENT = "000000010000000000000009"
 
@@ -243,7 +244,8 @@ async def test_a_controller_that_dies_at_any_change_makes_one_job_for_each_run(w
     backup = await world.look("Backup", "first")
     await world.finish((await world.jobs("backup"))[0], backup_result(backup["status"]["backupName"]))
     for number in itertools.count():
-        world.kube.changes, world.kube.dies_before = 0, number
+        world.kube.changes = 0
+        world.kube.dies_before = number
         try:
             await world.look("Backup", "first")
             await look(world)

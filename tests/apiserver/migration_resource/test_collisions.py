@@ -30,7 +30,8 @@ async def test_a_backup_that_arrives_while_hibernation_begins_waits(world, monke
     await world.credentials()
     await sqlite_world.create(world)
     await world.kube.patch("DatabaseCluster", world.namespace, "notes", {"spec": {"hibernate": True}})
-    delete, arrivals = world.kube.delete, []
+    delete = world.kube.delete
+    arrivals = []
 
     async def delete_slowly(*args, **options):
         await world.make("Backup", "late", {"cluster": "notes"})

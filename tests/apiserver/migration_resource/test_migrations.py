@@ -149,7 +149,8 @@ async def test_the_users_command_has_a_login_only_during_the_deploy(world, monke
     await world.look("Migration", "shop")
 
     (job,) = (job for job in await world.jobs() if "deploy" in job["metadata"]["name"])
-    name, pod = job["metadata"]["name"], job["spec"]["template"]["spec"]
+    name = job["metadata"]["name"]
+    pod = job["spec"]["template"]["spec"]
     assert f"//{TOOL_LOGIN}:" in pki.text(await world.kube.get("Secret", world.namespace, name), "uri")
     assert name in [volume["secret"]["secretName"] for volume in pod["volumes"] if "secret" in volume]
     source = pod["initContainers"][0]["env"][-1]["valueFrom"]["secretKeyRef"]["name"]

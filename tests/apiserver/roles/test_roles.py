@@ -31,7 +31,8 @@ class Roles:
     """The cluster `orders`, whose primary is a local server."""
 
     def __init__(self, world, server):
-        self.world, self.server = world, server
+        self.world = world
+        self.server = server
 
     async def create(self, resource, **spec):
         await self.world.make("DatabaseRole", resource, {"cluster": "orders", "name": resource, **spec})
@@ -323,7 +324,8 @@ async def test_roles_wait_for_their_cluster(roles):
 
 
 async def test_a_password_never_comes_from_a_protected_secret(roles):
-    world, key = roles.world, base64.b64encode(bytes(range(32))).decode()
+    world = roles.world
+    key = base64.b64encode(bytes(range(32))).decode()
     store = {"name": "files", "local": {"size": "1Gi"}, "encryption": {"keySecret": {"name": "shared"}}}
     await world.cluster("billing", stores=[store])
     await world.make("Backup", "old", {"cluster": "billing"})

@@ -124,7 +124,8 @@ async def test_health_checks_continue_while_no_worker_is_free(world: ClusterWorl
     await world.reconcile(3)
     for _ in range(world.env.settings.workers):
         await world.env.places.take(world.env.settings.workers)
-    polls, checking = len(agents.polls), asyncio.create_task(run_health_checks(world.env))
+    polls = len(agents.polls)
+    checking = asyncio.create_task(run_health_checks(world.env))
     try:
         async with asyncio.timeout(30):
             while len(agents.polls) < polls + 3:  # noqa: ASYNC110

@@ -35,7 +35,9 @@ class Search:
     """The SearchIndex `items` of the cluster `orders`, whose primary is a local server."""
 
     def __init__(self, world, server):
-        self.world, self.server, self.is_down = world, server, False
+        self.world = world
+        self.server = server
+        self.is_down = False
 
     async def create(self, **spec):
         await self.world.make("SearchIndex", "items", {"cluster": "orders", "table": "items", "target": TARGET, **spec})
@@ -96,7 +98,8 @@ async def search(world, box, monkeypatch):
 
 
 async def test_the_life_of_an_index(search):
-    world, mappings = search.world, {"properties": {"note": {"type": "text", "fields": {"raw": {"type": "keyword"}}}}}
+    world = search.world
+    mappings = {"properties": {"note": {"type": "text", "fields": {"raw": {"type": "keyword"}}}}}
     await search.create(
         maxRetainedWal="64Mi", target={**TARGET, "mappings": mappings, "credentials": {"secretName": "s"}}
     )

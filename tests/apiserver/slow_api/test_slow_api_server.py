@@ -42,7 +42,9 @@ async def test_the_controller_keeps_its_lease_and_makes_progress(
     await world.make("DatabaseCluster", "new", SPEC)
     settings = replace(world.env.settings, namespace=world.namespace, watch_namespace=world.namespace, pod_name="one")
     env = Env(slow_kube, world.env.agents, Recorder(slow_kube, MANAGER), WorkQueue(), settings)
-    stop, gave_up, health = asyncio.Event(), asyncio.Event(), Health(env.queue)
+    stop = asyncio.Event()
+    gave_up = asyncio.Event()
+    health = Health(env.queue)
 
     async def until(condition: Callable[[], Awaitable[object]]) -> None:
         async with asyncio.timeout(300):

@@ -82,7 +82,8 @@ async def test_an_undo_without_confirmation_only_reads(world: World) -> None:
 
 async def test_a_span_reaches_the_job_only_if_it_is_complete(world: World) -> None:
     await prepare(world, **ARCHIVE)
-    since, until = "2026-03-01T02:00:00.000001+00:00", "2026-03-01T02:00:00.000002+00:00"
+    since = "2026-03-01T02:00:00.000001+00:00"
+    until = "2026-03-01T02:00:00.000002+00:00"
     span = {"all": True, "since": since, "until": until, "tables": ["User"], "confirm": "orders"}
     for number, bad in enumerate(({"all": True}, {"columns": ["a"], "database": "b"}, {**span, "transaction": "7"})):
         assert condition(await start(world, f"bad-{number}", {"undo": bad}), "Failed") == ("True", "Refused")

@@ -131,13 +131,16 @@ async def test_points_follow_writes_and_are_recorded_only_when_archived(world, o
         return (await orders.status())["restorePoints"]
 
     await start_archives(world, SHARDS)
-    first, idle = await after(0), await after(60)
+    first = await after(0)
+    idle = await after(60)
     assert idle["latest"] == first["latest"]
     assert idle["coveredUntil"] > first["coveredUntil"]
-    databases.activity, databases.archived = "written", False
+    databases.activity = "written"
+    databases.archived = False
     waiting = await after(60)
     assert waiting["coveredUntil"] == idle["coveredUntil"]
-    databases.timeline, databases.archived = 2, True
+    databases.timeline = 2
+    databases.archived = True
     await after(0)
     second = await after(60)
     databases.layout = "migrated"

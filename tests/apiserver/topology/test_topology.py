@@ -26,7 +26,8 @@ async def test_members_are_valid_clusters_that_share_the_parents_credentials(clu
     assert (await writer.condition("OwnCertificate"))["status"] == "True"
     assert (await writer.resource())["spec"]["parameters"]["shared_preload_libraries"] == "pglogical,pgaudit"
     for kind in ("app", "superuser"):
-        own, parents = await writer.get("Secret", f"orders-w2-{kind}"), await writer.get("Secret", f"orders-{kind}")
+        own = await writer.get("Secret", f"orders-w2-{kind}")
+        parents = await writer.get("Secret", f"orders-{kind}")
         assert pki.text(own, "password") == pki.text(parents, "password") != ""
         assert pki.text(parents, "ca.crt") in pki.text(own, "ca.crt")
 
@@ -154,7 +155,8 @@ async def test_a_new_fdw_coordinator_is_serializable_and_backups_run_beside_its_
     await coordinator.reconcile(3)
     assert await coordinator.condition("Stalled") is None
 
-    place, backup = (cluster_world.env, cluster_world.namespace, "orders"), Operation("backup", "Backup/nightly")
+    place = (cluster_world.env, cluster_world.namespace, "orders")
+    backup = Operation("backup", "Backup/nightly")
     assert await journal.acquire(*place, Operation("rebalance"))
     assert await journal.acquire(*place, backup)
     await journal.release(*place, backup)

@@ -38,7 +38,8 @@ class Dashboard:
     async def call(self, path: str, body: object = None, *, key: str | None = None, **headers: str) -> tuple[int, Any]:
         if key != "":
             headers["Authorization"] = f"Bearer {key or self.key}"
-        method, url = "GET" if body is None else "POST", f"{self.link.origin()}{path}"
+        method = "GET" if body is None else "POST"
+        url = f"{self.link.origin()}{path}"
         async with self.session.request(method, url, json=body, headers=headers) as response:
             return response.status, await response.json()
 
@@ -55,7 +56,8 @@ class Laptop:
     def options(self, user: dict[str, Any] | None = None) -> list[str]:
         """Return the options for logging in as `user`, or else with the administrator's client certificate."""
         config = json.loads(self.api_server.kubeconfig.read_text())
-        config["current-context"], config["contexts"][0]["name"] = "missing", "mine"
+        config["current-context"] = "missing"
+        config["contexts"][0]["name"] = "mine"
         config["contexts"][0]["context"]["namespace"] = self.world.namespace
         config["users"][0]["user"] = user or config["users"][0]["user"]
         (self.folder / "kubeconfig").write_text(json.dumps(config))
@@ -97,7 +99,9 @@ async def own_address() -> str:
 
 @pytest.fixture
 async def laptop(world: World, api_server: ApiServer, tmp_path: Path) -> AsyncIterator[Laptop]:
-    address, monitor, mock = await own_address(), MockMonitor(), web.Application()
+    address = await own_address()
+    monitor = MockMonitor()
+    mock = web.Application()
     await world.cluster()
     security = {
         "runAsNonRoot": True,

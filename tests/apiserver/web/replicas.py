@@ -101,7 +101,8 @@ def web(api_server: ApiServer, kubectl: Kubectl, tmp_path_factory: pytest.TempPa
     ours = "app.kubernetes.io/component=web"
     kubectl.run("apply", "--server-side", "--force-conflicts", "-l", ours, "-f", "-", stdin=rendered.stdout)
     config = kubeconfig(api_server, kubectl, HOME, "matriarch-web", folder / "kubeconfig")
-    log, ports = folder / "log", (free_port("127.0.0.1"), free_port("127.0.0.1"))
+    log = folder / "log"
+    ports = (free_port("127.0.0.1"), free_port("127.0.0.1"))
     with process(config, log, ports[0]), process(config, log, ports[1]):
         wait(
             "two that serve",

@@ -152,7 +152,8 @@ async def monitor_tls(world: World, folder: Path) -> ssl.SSLContext:
 @pytest.fixture
 async def api(world: World, api_server: ApiServer, tmp_path: Path) -> AsyncIterator[Api]:
     """The API under an account without permissions, and a healthy cluster with a Backup and a Restore."""
-    tokens, monitor = await make_callers(world), MockMonitor()
+    tokens = await make_callers(world)
+    monitor = MockMonitor()
     await world.cluster()
     await complete(world, "nightly", "backup-2024-01-15T12:34:56.789Z-k3vq7m2xw4.sql.gz.enc")
     await world.make("Restore", "nightly", {"source": {"backup": {"name": "nightly"}}, "target": {"cluster": "old"}})
@@ -161,7 +162,8 @@ async def api(world: World, api_server: ApiServer, tmp_path: Path) -> AsyncItera
     )
     mock = web.Application()
     mock.router.add_get("/{path:.*}", monitor.handle)
-    plain, secure = TestServer(mock), TestServer(mock)
+    plain = TestServer(mock)
+    secure = TestServer(mock)
     await plain.start_server()
     await secure.start_server(ssl=await monitor_tls(world, tmp_path))
     own = connection(kubeconfig(api_server, world.kubectl, world.namespace, "default", tmp_path / "kubeconfig"))

@@ -23,7 +23,8 @@ from tests.insights.health.cli import matriarch
 __all__ = ["laptop"]
 
 
-METRICS, OVERVIEW = "/api/database/metrics", "/api/database/overview"
+METRICS = "/api/database/metrics"
+OVERVIEW = "/api/database/overview"
 
 
 async def test_a_client_certificate_shows_query_text_and_starts_a_backup(laptop: Laptop) -> None:
@@ -44,7 +45,8 @@ async def test_every_route_needs_the_key_of_this_run_and_a_local_caller(laptop: 
         pass
     async with laptop.dashboard("--port", str(earlier.link.port)) as dashboard:
         for route in ROUTES:
-            path, body = route.path.format(**PATH_VALUES), {"action": "create"} if route.method == "POST" else None
+            path = route.path.format(**PATH_VALUES)
+            body = {"action": "create"} if route.method == "POST" else None
             for key in ("", earlier.key, dashboard.key[:-1]):
                 status, problem = await dashboard.call(path, body, key=key)
                 assert (status, problem["reason"]) == (401, "KeyRequired"), path
@@ -82,7 +84,9 @@ async def test_it_has_only_the_users_permissions(laptop: Laptop) -> None:
 
 
 async def test_a_credential_plugin_runs_again_only_when_its_token_is_rejected(laptop: Laptop) -> None:
-    world, credential, runs = laptop.world, laptop.folder / "credential", laptop.folder / "runs"
+    world = laptop.world
+    credential = laptop.folder / "credential"
+    runs = laptop.folder / "runs"
     version = "client.authentication.k8s.io/v1"
 
     def log_in(token: str) -> None:
@@ -119,7 +123,8 @@ def test_it_does_not_start_with_a_wrong_name_or_token(
 
 
 async def test_the_browser_gets_a_link_that_works_once(laptop: Laptop) -> None:
-    browser, opened = laptop.folder / "browser", laptop.folder / "opened"
+    browser = laptop.folder / "browser"
+    opened = laptop.folder / "opened"
     browser.write_text(f'#!/bin/sh\necho "$1" >> {opened}\n')
     browser.chmod(0o700)
     opened.touch()

@@ -37,7 +37,8 @@ class Callers:
 @pytest.fixture
 async def callers(world: World) -> Callers:
     """As `kubectl create token` gives them."""
-    kubectl, namespace = world.kubectl, world.namespace
+    kubectl = world.kubectl
+    namespace = world.namespace
     role = {
         "apiVersion": "rbac.authorization.k8s.io/v1",
         "kind": "Role",

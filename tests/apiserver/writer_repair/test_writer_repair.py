@@ -87,7 +87,8 @@ async def test_a_scheduled_comparison_reports_divergence(cluster_world, monkeypa
 
 
 async def test_a_repair_waits_its_turn_and_backs_up_every_writer_first(cluster_world):
-    world, other = cluster_world, Operation("backup")
+    world = cluster_world
+    other = Operation("backup")
     await start(world)
     await request(world, COMPARE, "now")
     comparing = await advance(world, 2)

@@ -12,7 +12,8 @@ from tests.compat.release import V0_3_FIRST, Checkout, Release
 
 def record(release: Release, checkout: Checkout) -> dict[str, Any]:
     with workspace() as folder:
-        out, file = folder / "out", folder / "app.db"
+        out = folder / "out"
+        file = folder / "app.db"
         out.mkdir()
         key, passphrase, private, public = (out / f"throw-away.{n}" for n in ("key", "passphrase", "private", "public"))
         key.write_text(os.urandom(32).hex())

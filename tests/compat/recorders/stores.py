@@ -20,7 +20,9 @@ def record(release: Release, checkout: Checkout) -> dict[str, Any]:
             (out / store).mkdir(parents=True)
         for name in ("throw-away.key", "throw-away-rotated.key"):
             (out / name).write_text(os.urandom(32).hex())
-        key, private, public = out / "throw-away.key", out / "throw-away.private", out / "throw-away.public"
+        key = out / "throw-away.key"
+        private = out / "throw-away.private"
+        public = out / "throw-away.public"
         checkout.output("keys", "make", "--private", private, "--public", public)
         server = Server(folder / "source").create()
         server.configure("summarize_wal = on", "autovacuum = off")

@@ -105,7 +105,8 @@ def write_audited_database(folder: Path) -> dict[str, Any]:
 
 def write_history(file: Path) -> dict[str, Any]:
     """Write every kind of record, from two samples."""
-    store, start = HistoryStore(file), 1_790_000_000
+    store = HistoryStore(file)
+    start = 1_790_000_000
     for sample, now in enumerate((start, start + 60), 1):
         store.record_metrics(MetricPoint(now, "orders-1", connections=sample, database_bytes=1000 * sample))
         counters = Counters(10 * sample, 2.5 * sample, 30 * sample, 40 * sample)

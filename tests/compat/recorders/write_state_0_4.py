@@ -56,7 +56,8 @@ def write_import(source: Server, target: Server) -> dict[str, Any]:
 
 def import_documents() -> dict[str, Any]:
     """Return what an Import keeps in Secrets and a ConfigMap, by class."""
-    url, passwords = "postgresql://app:unused@db.invalid/shop", {"web": "unused"}
+    url = "postgresql://app:unused@db.invalid/shop"
+    passwords = {"web": "unused"}
     side = Endpoint(url=url, ca="CA", certificate="PEM", replication_password="unused", pooler_name="pooler")
     request = Request(stage="CutOver", generation=2, retry="1", poolers=(PoolerPod("target", "pooler-1", "::1"),))
     refusal = Refusal(request.id, "OpenTransactions", "Nothing was switched.")
@@ -114,10 +115,12 @@ def write_restore_points(root: Path) -> dict[str, Any]:
 
 def main() -> None:
     folder = Path(sys.argv[1])
-    out, key = folder / "out", folder / "out" / "throw-away.key"
+    out = folder / "out"
+    key = folder / "out" / "throw-away.key"
     out.mkdir()
     key.write_text(os.urandom(32).hex())
-    source, target = Server(out / "source"), Server(out / "target").create()
+    source = Server(out / "source")
+    target = Server(out / "target").create()
     recorded = {
         "restore_points": write_restore_points(out / "restore-points"),
         "failed_checks": write_failed_checks(folder / "app.db", out / "failed-checks", key),

@@ -128,7 +128,8 @@ def test_healthy_clusters_match_no_unscaled_rule(watched):
 
 
 def test_a_query_that_blocks_replay_raises_the_lag_alert(watched):
-    cluster, database = watched.cluster, watched.cluster.database()
+    cluster = watched.cluster
+    database = watched.cluster.database()
     (name,) = set(cluster.instances()) - {cluster.primary}
     replica = Database(database.uri, dict.fromkeys(database.names, cluster.pod(name)["status"]["podIP"]))
     assert not watched.has_fired("MatriarchReplicaLagging")
@@ -185,7 +186,8 @@ def test_a_backup_that_is_not_repeated_raises_the_age_alert(watched):
 
 
 def test_dashboards_and_instance_rules_find_their_data(watched):
-    prometheus, namespace = watched.prometheus, watched.cluster.namespace
+    prometheus = watched.prometheus
+    namespace = watched.cluster.namespace
     queries = dashboard_queries(namespace, "shop")
     expressions = [query for _, query in queries] + [r.spec["expr"] for r in rules() if "instance" in r.spec["expr"]]
 

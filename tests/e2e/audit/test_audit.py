@@ -20,7 +20,8 @@ def test_a_default_cluster_lacks_only_a_network_policy_and_planted_weaknesses_ar
     cluster = Cluster(kubectl, namespace, "audited")
     cluster.apply(instances=1)
     cluster.wait_ready(timeout=180)
-    database, password = cluster.database(), cluster.credentials()["password"]
+    database = cluster.database()
+    password = cluster.credentials()["password"]
 
     def audit():
         result = document("audit", cluster.name, "-n", namespace, KUBECONFIG=str(kubectl.kubeconfig))

@@ -77,7 +77,10 @@ def check_application(shop: Cluster, method: str, rows: list[int]) -> None:
 
 
 def test_the_same_manifests_bring_the_data_back(ground: Ground, shop: Cluster) -> None:
-    kubectl, namespace, server, key = shop.kubectl, shop.namespace, ground.s3(), new_key()
+    kubectl = shop.kubectl
+    namespace = shop.namespace
+    server = ground.s3()
+    key = new_key()
     server.make_bucket(BUCKET)
     store = s3_store("offsite", BUCKET, server.endpoint, "s3", uuid.uuid4().hex[:8])
     backup = {"stores": [store], "encryption": {"keySecret": {"name": "key"}}}

@@ -135,7 +135,9 @@ def history(nodes: Nodes, kubectl: Kubectl, namespace: str, tmp_path: Path) -> I
 
 
 def test_a_rebuild_has_every_write_before_the_reported_time(history: History, tmp_path: Path) -> None:
-    shop, rng, injected = history.cluster, random.Random(SEED), Counter[str]()
+    shop = history.cluster
+    rng = random.Random(SEED)
+    injected = Counter[str]()
     history.apply(BUCKETS[0])
     shop.wait_ready(timeout=TIMEOUT)
     Inside(shop, shop.primary).sql(SET_UP)
@@ -167,7 +169,8 @@ def test_a_rebuild_has_every_write_before_the_reported_time(history: History, tm
         show=shop.describe,
     )
     load.database = shop.database()
-    present, boot = load.present(), time.time() - time.monotonic()
+    present = load.present()
+    boot = time.time() - time.monotonic()
     acknowledged = {each.id: boot + each.ended / 1e9 for each in load.attempts() if each.outcome == "ok"}
     promised = {key for key, at in acknowledged.items() if at < until}
     print(f"seed {SEED}, {dict(injected)}: the reported time was {age:.0f} s old")

@@ -36,7 +36,8 @@ def wait_for_shards(bank, buckets):
 
 def kill_primary(bank, name):
     """Kill a member's PostgreSQL, and wait until all shards can be queried again."""
-    member, database = Cluster(bank.kubectl, bank.namespace, f"bank-{name}"), bank.database()
+    member = Cluster(bank.kubectl, bank.namespace, f"bank-{name}")
+    database = bank.database()
     member.wait_ready(timeout=TIMEOUT)
 
     def responds():

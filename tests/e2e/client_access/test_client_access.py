@@ -25,7 +25,8 @@ ORDER = "SELECT string_agg(x, ' ' ORDER BY x) FROM unnest(ARRAY['apple', 'Äpfel
 def query(cluster: Cluster, service: str, sql: str, *, ca: str | None, database: str = "app") -> object:
     """Run `sql` through a Service, with TLS verified by `ca` or without TLS. Return an error instead of raising it."""
     address = cluster.kubectl.need("service", f"{cluster.name}-{service}", cluster.namespace)["spec"]["clusterIP"]
-    password, tls = cluster.credentials()["password"], ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    password = cluster.credentials()["password"]
+    tls = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     tls.check_hostname = False  # the connection is made to an address
     if ca is not None:
         tls.load_verify_locations(cadata=ca)
@@ -54,7 +55,8 @@ def wait_for_order(cluster: Cluster, service: str, ca: str | None) -> None:
 def test_own_certificate_rules_and_locale_with_backups_and_a_failover(
     ground: dev_cluster.Ground, kubectl: Kubectl, namespace: str, operator: Operator
 ) -> None:
-    server, ca = ground.s3(), company_ca()
+    server = ground.s3()
+    ca = company_ca()
     server.make_bucket(BUCKET)
     keys = {"ACCESS_KEY_ID": server.access_key, "SECRET_ACCESS_KEY": server.secret_key}
     secret = {"apiVersion": "v1", "kind": "Secret", "metadata": {"name": "s3"}, "stringData": keys}

@@ -131,8 +131,11 @@ def test_insights_show_query_text_without_values(orders: Cluster) -> None:
 
 
 def test_connect_logs_and_status_follow_a_failover(orders: Cluster, tmp_path: Path) -> None:
-    address, logs, states = tmp_path / "connect", tmp_path / "logs", tmp_path / "status"
-    server, before = "SELECT pg_postmaster_start_time() WHERE NOT pg_is_in_recovery()", orders.primary
+    address = tmp_path / "connect"
+    logs = tmp_path / "logs"
+    states = tmp_path / "status"
+    server = "SELECT pg_postmaster_start_time() WHERE NOT pg_is_in_recovery()"
+    before = orders.primary
     with (
         running(orders, address, "connect", "--port", "0", "--show-password", "-o", "json") as tunnel,
         running(orders, logs, "logs", "--follow", "-o", "json"),
@@ -142,7 +145,8 @@ def test_connect_logs_and_status_follow_a_failover(orders: Cluster, tmp_path: Pa
         url = documents(address)[0]["url"]
         assert {query(url, server) for _ in range(4)} == {orders.database().value(server)}
 
-        first, deleted = query(url, server), datetime.now(UTC).isoformat()
+        first = query(url, server)
+        deleted = datetime.now(UTC).isoformat()
         orders.kubectl.delete("pod", before, orders.namespace, "--now", "--wait=false")
 
         def on_another_primary() -> bool | None:

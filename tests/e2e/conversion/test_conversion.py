@@ -59,7 +59,8 @@ def convert(source, method, *options):
 
 def verified_url(cluster, key, folder):
     """Return a URL of the Secret for libpq on this host. The server's certificate must have the Service's name."""
-    secret, ca = cluster.credentials(), folder / f"{cluster.name}.crt"
+    secret = cluster.credentials()
+    ca = folder / f"{cluster.name}.crt"
     ca.write_text(secret["ca.crt"])
     addresses = cluster.kubectl.resolve(secret[key])
     Database(secret[key], addresses).value("SELECT 1")  # waits for kube-proxy
@@ -68,7 +69,8 @@ def verified_url(cluster, key, folder):
 
 def migrate_django(cluster, site, app, migration):
     """Follow "Django" in docs/advanced/members.md."""
-    kubectl, namespace = cluster.kubectl, cluster.namespace
+    kubectl = cluster.kubectl
+    namespace = cluster.namespace
     data = {"0001_baseline.sql": "SELECT 1;", "0002_next.sql": site.manage("sqlmigrate", app, migration)}
     files = {"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "files"}, "data": data}
     spec = {"cluster": "new", "tool": "sql", "source": {"configMap": {"name": "files"}}, "backup": {"enabled": False}}
@@ -85,7 +87,9 @@ def migrate_django(cluster, site, app, migration):
 
 def move_home_under_load(cluster, writer):
     """A pooled connection and short ones increment one row of a table without a home. No update may be lost."""
-    uri, stop, values = cluster.credentials()["home-uri"], threading.Event(), []
+    uri = cluster.credentials()["home-uri"]
+    stop = threading.Event()
+    values = []
     database = Database(uri, cluster.kubectl.resolve(uri))
 
     def client(*, pooled):

@@ -35,7 +35,8 @@ class Proxy:
 @pytest.fixture
 def proxy(ground: Ground) -> Iterator[Proxy]:
     """An HTTP proxy that records every request, and forwards only those for `STORE_HOST` to the test's S3 server."""
-    store, seen = urlsplit(ground.s3().endpoint), Proxy()
+    store = urlsplit(ground.s3().endpoint)
+    seen = Proxy()
 
     class Handler(BaseHTTPRequestHandler):
         protocol_version = "HTTP/1.1"
@@ -76,7 +77,8 @@ def core(kind: str, name: str, **fields: object) -> Object:
 def test_a_customized_cluster_is_backed_up_hibernates_and_wakes(
     ground: Ground, kubectl: Kubectl, namespace: str, operator: Operator, proxy: Proxy
 ) -> None:
-    server, image = ground.s3(), ground.load_images()["postgres"]
+    server = ground.s3()
+    image = ground.load_images()["postgres"]
     server.make_bucket(BUCKET)
     keys = {"ACCESS_KEY_ID": server.access_key, "SECRET_ACCESS_KEY": server.secret_key, "proxy": proxy.url}
     kubectl.apply(

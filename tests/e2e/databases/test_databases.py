@@ -128,7 +128,8 @@ def test_the_samples_survive_a_failover_and_a_physical_restore(ground, kubectl, 
 
 
 def check_conflict_and_deletion(cluster):
-    kubectl, namespace = cluster.kubectl, cluster.namespace
+    kubectl = cluster.kubectl
+    namespace = cluster.namespace
     spec = {"cluster": "orders", "name": "scratch", "deletionPolicy": "Delete"}
 
     def exists():

@@ -16,7 +16,8 @@ pytestmark = pytest.mark.usefixtures("lawful")
 def test_the_primary_s_node_is_drained_under_load(orders: Cluster, kubectl: Kubectl, artifacts: Path) -> None:
     orders.wait_ready()
     before = orders.primary
-    node, uid = orders.node_of(before), orders.pod(before)["metadata"]["uid"]
+    node = orders.node_of(before)
+    uid = orders.pod(before)["metadata"]["uid"]
     with Load(orders.database(), artifacts / "load" / "drain.log") as load:
         calm = load.flowing()
         try:

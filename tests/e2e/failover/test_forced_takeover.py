@@ -51,7 +51,8 @@ def test_two_instances_of_which_one_led_alone_and_is_lost(
     lost = pair.primary
     (left,) = set(pair.instances()) - {lost}
     pair.database().execute("CREATE TABLE kept (what text); INSERT INTO kept VALUES ('before')")
-    away, at = pair.node_of(left), pair.node_of(lost)
+    away = pair.node_of(left)
+    at = pair.node_of(lost)
     nodes.cut(away)
     try:
         # If the operator ran on that node, its standby takes over after 45 s.

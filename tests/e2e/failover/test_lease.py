@@ -57,7 +57,8 @@ def _written_again(cluster: Cluster, above: int, timeout: float = 60) -> dict[st
 @pytest.mark.parametrize("how", ["deleted", "damaged"])
 def test_a_lost_lease_is_written_again_under_load(orders: Cluster, artifacts: Path, how: str) -> None:
     orders.wait_ready(timeout=300)
-    before, primary = _state(orders), orders.primary
+    before = _state(orders)
+    primary = orders.primary
     with Load(orders.database(), artifacts / f"load-lease-{how}.log") as load:
         began = load.flowing(more=400)
         if how == "deleted":
@@ -82,7 +83,8 @@ def test_a_lease_from_before_a_failover_leads_nobody(orders: Cluster, nodes: Nod
     former = orders.primary
     seen = Bench(orders, nodes, artifacts / "load").run(FAULTS["pod-delete-now"])
     assert seen.lost == ()
-    primary, epoch = orders.primary, _state(orders)["epoch"]
+    primary = orders.primary
+    epoch = _state(orders)["epoch"]
     assert primary != former
     with Load(orders.database(), artifacts / "load-lease-older.log") as load:
         began = load.flowing(more=400)

@@ -22,7 +22,8 @@ class GitOps:
     """A Git repository and the Application that syncs it."""
 
     def __init__(self, kubectl, namespace, repository):
-        self.kubectl, self.repository = kubectl, repository
+        self.kubectl = kubectl
+        self.repository = repository
         (repository / "prod").mkdir(parents=True)
         self.git("init", "--initial-branch=main")
         _, self.application = yaml.safe_load_all((PROJECT / "manifests/argocd/application.yaml").read_text())

@@ -47,11 +47,13 @@ def kill(cluster, *selection):
 
 
 def test_a_hosted_database_comes_in_through_a_failover(kubectl, namespace):
-    provider, target = Cluster(kubectl, namespace, "provider"), Cluster(kubectl, namespace, "shop")
+    provider = Cluster(kubectl, namespace, "provider")
+    target = Cluster(kubectl, namespace, "shop")
     provider.apply(instances=1)
     target.apply(instances=2, pooler={})
     provider.wait_ready()
-    source, imported = hosted_database(provider, "old-database"), Import(target)
+    source = hosted_database(provider, "old-database")
+    imported = Import(target)
     source.execute(TABLE)
     imported.create(source={"secretName": "old-database"})
     target.wait_ready()
@@ -95,12 +97,14 @@ def shop_at(database):
 
 
 def test_a_prisma_shop_goes_to_18_and_back_although_the_worker_is_killed(kubectl, namespace, postgres_18):
-    old, new = Cluster(kubectl, namespace, "old"), Cluster(kubectl, namespace, "new")
+    old = Cluster(kubectl, namespace, "old")
+    new = Cluster(kubectl, namespace, "new")
     pooler = {"instances": 1, "resetSessions": True}
     old.apply(instances=2, size="2Gi", pooler={**pooler, "mode": "both"})
     new.apply(instances=1, version="18", pooler=pooler, bootstrap={"database": "shop"})
     old.wait_ready()
-    shop, imported = shop_at(pooled(old)), Import(new)
+    shop = shop_at(pooled(old))
+    imported = Import(new)
     old.database().execute(f"{next(shop.migrations.glob('*/migration.sql')).read_text()}; {TABLE}")
     shop.populate(users=4)
     kubectl.apply(resource("Database", "app", {"cluster": "old", **PROTECTION}), namespace=namespace)
@@ -135,7 +139,8 @@ def test_a_prisma_shop_goes_to_18_and_back_although_the_worker_is_killed(kubectl
 
 
 def hosted_pair(kubectl, namespace, script, instances):
-    provider, target = Cluster(kubectl, namespace, "provider"), Cluster(kubectl, namespace, "shop")
+    provider = Cluster(kubectl, namespace, "provider")
+    target = Cluster(kubectl, namespace, "shop")
     provider.apply(instances=1)
     target.apply(instances=instances, pooler={"instances": 1})
     provider.wait_ready()
@@ -172,7 +177,8 @@ def test_the_first_copy_survives_the_loss_of_the_targets_primary(kubectl, namesp
     script = """CREATE TABLE slow (id int PRIMARY KEY CHECK (current_database() = 'store' OR pg_sleep(0.1)::text = ''));
                 INSERT INTO slow SELECT generate_series(1, 200); INSERT INTO writes (number) VALUES (1)"""
     provider, source, target = hosted_pair(kubectl, namespace, script, instances=2)
-    imported, former = Import(target), target.primary
+    imported = Import(target)
+    former = target.primary
     imported.create(source={"secretName": "old-database"})
     copying = "SELECT pid FROM pg_stat_progress_copy WHERE relid = to_regclass('slow')"
     wait("the copy", lambda: as_superuser(target, copying, database="app"), timeout=180)

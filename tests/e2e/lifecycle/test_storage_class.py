@@ -80,7 +80,8 @@ def test_three_instances_on_three_nodes_move_to_directory_volumes(kubectl, names
     assert replacement.gap.seconds < switchover.gap.seconds + 2  # two switchovers differ on a busy machine
 
     assert cluster.database().value("SHOW max_slot_wal_keep_size") == "204MB"
-    metrics, files = volume_metrics(cluster), Inside(cluster, cluster.primary).run("du", "-sB1", VOLUME)
+    metrics = volume_metrics(cluster)
+    files = Inside(cluster, cluster.primary).run("du", "-sB1", VOLUME)
     print(f"metrics: {metrics}, du: {files}")
     assert metrics == {"size": 1 << 30, "used": pytest.approx(int(files.split()[0]), abs=100 << 20)}
     cluster.patch({"autoscaling": {"storage": {"maxSize": "500Gi", "thresholdPercent": 50}}})

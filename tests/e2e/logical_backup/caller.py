@@ -11,7 +11,8 @@ import aiohttp
 
 from dev.kubectl import wait
 
-BUCKET, NAME = "e2e-web", "matriarch-web"
+BUCKET = "e2e-web"
+NAME = "matriarch-web"
 BACKUPS = "/api/database/backup"
 END = 300.0  # seconds in which every backup and restore here comes to an end, on a busy machine
 

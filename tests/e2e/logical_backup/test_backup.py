@@ -22,7 +22,8 @@ from dev.product import Cluster, Database, one_shot, resource, s3_store
 from tests.e2e.fixtures import Operator
 from tests.e2e.operations import application
 
-BUCKET, ABSENT = "e2e-backups", "e2e-no-such-bucket"
+BUCKET = "e2e-backups"
+ABSENT = "e2e-no-such-bucket"
 END = 300.0  # seconds in which every Backup and Restore here comes to an end, on a busy machine
 
 
@@ -96,7 +97,8 @@ def fingerprints(database: Database) -> dict[str, tuple[int, str]]:
 def shop(ground: dev_cluster.Ground, kubectl: Kubectl, operator: Operator) -> Iterator[Shop]:
     server = ground.s3()
     server.make_bucket(BUCKET)
-    namespace, prefix = f"shop-{uuid.uuid4().hex[:6]}", uuid.uuid4().hex[:8]
+    namespace = f"shop-{uuid.uuid4().hex[:6]}"
+    prefix = uuid.uuid4().hex[:8]
     labels = {"pod-security.kubernetes.io/enforce": "restricted"}
     kubectl.apply({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": namespace, "labels": labels}})
     _credentials(kubectl, namespace, "s3", server)
@@ -292,7 +294,8 @@ def test_with_nothing_but_the_store_and_the_key_and_not_with_another_key(shop: S
 
 def test_one_changed_byte_is_found_before_anything_is_made(shop: Shop) -> None:
     backup = shop.backup("to-be-altered")
-    client, key = shop.server.client(), backup["status"]["location"].removeprefix(f"s3://{BUCKET}/")
+    client = shop.server.client()
+    key = backup["status"]["location"].removeprefix(f"s3://{BUCKET}/")
     body = bytearray(client.get_object(Bucket=BUCKET, Key=key)["Body"].read())
     body[len(body) // 2] ^= 1
     client.put_object(Bucket=BUCKET, Key=key, Body=bytes(body))

@@ -83,7 +83,8 @@ def test_promote_and_sync(kubectl: Kubectl, namespace: str, operator: Operator) 
 
     # A replica that is behind gets a new connection and catches up, without a re-clone.
     replica = Inside(cluster, after["slave-2"])
-    incarnation, receiver = replica.status()["incarnation"], replica.sql("SELECT pid FROM pg_stat_wal_receiver")
+    incarnation = replica.status()["incarnation"]
+    receiver = replica.sql("SELECT pid FROM pg_stat_wal_receiver")
     replica.sql("SELECT pg_wal_replay_pause()")
     cluster.database().execute("INSERT INTO t VALUES (2)")
     caller.done({"nodeId": "replica-2"}, f"{REPLICATION}/sync")

@@ -66,7 +66,9 @@ def cluster(ground, kubectl, postgres_18, namespace):
 
 
 def test_codepal_is_upgraded_under_load_and_failed_attempts_leave_it_on_17(cluster, kubectl, artifacts):
-    digest, pods, old_system = codepal_digest(cluster), pod_uids(cluster), cluster.status()["systemIdentifier"]
+    digest = codepal_digest(cluster)
+    pods = pod_uids(cluster)
+    old_system = cluster.status()["systemIdentifier"]
 
     with Load(cluster.database(), artifacts / "load" / "major-upgrade.log", interval=0.05) as load:
         calm = load.flowing(more=20)
@@ -132,7 +134,8 @@ def test_codepal_is_upgraded_under_load_and_failed_attempts_leave_it_on_17(clust
 
 def first_write_on_18(cluster):
     """Write as early as the new version allows, and return how many synchronous replicas it has at that time."""
-    database, end = cluster.database(), time.monotonic() + TIMEOUT
+    database = cluster.database()
+    end = time.monotonic() + TIMEOUT
     while True:
         try:
             database.execute("CREATE TABLE IF NOT EXISTS first_write AS SELECT version()", timeout=5)

@@ -77,7 +77,8 @@ def restore_elsewhere(kubectl, namespace):
             kubectl.apply(secret, namespace=elsewhere)
         store = {"s3": live.get()["spec"]["backup"]["stores"][0]["s3"], "keySecret": {"name": "shop-backup-key"}}
         kubectl.run("delete", "backupschedule,databasecluster,backup", "--all", "-n", namespace, "--ignore-not-found")
-        copy, source = Cluster(kubectl, elsewhere, "shop"), {"store": {**store, "parent": f"{namespace}/shop"}}
+        copy = Cluster(kubectl, elsewhere, "shop")
+        source = {"store": {**store, "parent": f"{namespace}/shop"}}
         run(copy, "Restore", "shop", {"source": source, "target": {"cluster": "shop"}})
         return copy
 

@@ -129,7 +129,8 @@ def test_a_backfill_under_row_security_changes_every_row_or_fails(make_shop, app
     database = {"cluster": "shop", "extensions": [{"name": "vector"}], "rowSecurity": [policy]}
     shop.kubectl.apply(resource("Database", "app", database), namespace=shop.namespace)
     rows = "INSERT INTO item VALUES (1, 'a', 'x'), (2, 'b', 'y');"
-    files, no_backup = {"001_init": f"CREATE EXTENSION IF NOT EXISTS vector; {CREATE} {rows}"}, {"enabled": False}
+    files = {"001_init": f"CREATE EXTENSION IF NOT EXISTS vector; {CREATE} {rows}"}
+    no_backup = {"enabled": False}
     shop.deploy("UpToDate", files, backup=no_backup)
     wait("the policy", lambda: shop.cluster.database().value("SELECT count(*) FROM item") == 0, timeout=TIMEOUT)
 
@@ -183,7 +184,8 @@ def test_a_failover_and_a_deleted_job_end_in_a_true_status(make_shop):
 def test_a_restart_waits_for_a_deploy_and_hibernation_for_queued_backups(make_shop):
     shop = make_shop(instances=2)
     shop.cluster.wait_ready(timeout=TIMEOUT)
-    database, epoch = shop.cluster.database(), shop.cluster.epoch()
+    database = shop.cluster.database()
+    epoch = shop.cluster.epoch()
     sleeping = "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'PgSleep'"
 
     def waits_for(kind, name, holder):

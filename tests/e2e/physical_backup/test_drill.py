@@ -34,7 +34,8 @@ def damage(server: S3Server, prefix: str, backup_id: str) -> str:
 def test_a_good_drill_has_figures_and_a_damaged_backup_fails_its_drill(
     ground: dev_cluster.Ground, kubectl: Kubectl, namespace: str, operator: Operator
 ) -> None:
-    server, prefix = ground.s3(), uuid.uuid4().hex[:8]
+    server = ground.s3()
+    prefix = uuid.uuid4().hex[:8]
     server.make_bucket(BUCKET)
     secret = {"ACCESS_KEY_ID": server.access_key, "SECRET_ACCESS_KEY": server.secret_key}
     kubectl.apply(

@@ -26,7 +26,8 @@ BUCKET = "e2e-physical"
 def test_the_files_of_a_replica_are_in_the_store(
     ground: dev_cluster.Ground, kubectl: Kubectl, namespace: str, operator: Operator
 ) -> None:
-    server, prefix = ground.s3(), uuid.uuid4().hex[:8]
+    server = ground.s3()
+    prefix = uuid.uuid4().hex[:8]
     server.make_bucket(BUCKET)
     secret = {"ACCESS_KEY_ID": server.access_key, "SECRET_ACCESS_KEY": server.secret_key}
     kubectl.apply(

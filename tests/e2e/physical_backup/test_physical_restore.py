@@ -66,7 +66,9 @@ def marks(database: Database) -> list[int]:
 
 @pytest.fixture(scope="module")
 def ledger(ground: dev_cluster.Ground, kubectl: Kubectl, operator: Operator) -> Iterator[Ledger]:
-    server, prefix, namespace = ground.s3(), uuid.uuid4().hex[:8], f"ledger-{uuid.uuid4().hex[:6]}"
+    server = ground.s3()
+    prefix = uuid.uuid4().hex[:8]
+    namespace = f"ledger-{uuid.uuid4().hex[:6]}"
     server.make_bucket(BUCKET)
     labels = {"pod-security.kubernetes.io/enforce": "restricted"}
     kubectl.apply({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": namespace, "labels": labels}})
@@ -122,7 +124,8 @@ def test_a_moment_out_of_reach_is_refused_and_nothing_is_made(ledger: Ledger) ->
 
 @pytest.mark.core
 def test_exactly_what_was_committed_before_a_random_moment(ledger: Ledger) -> None:
-    first, last = min(ledger.commits.values()), max(ledger.commits.values())
+    first = min(ledger.commits.values())
+    last = max(ledger.commits.values())
     moment = first + (last - first) * random.random()  # another one each time
     before = ledger.objects(ledger.backup["status"]["folder"])
     restore = ledger.restore("to-a-moment", "copy", {"time": moment.isoformat().replace("+00:00", "Z")}, instances=2)
@@ -158,10 +161,13 @@ def _in_place(name: str, recovery: Object) -> Object:
 
 
 def test_a_restore_in_place_that_is_given_up_changes_nothing(ledger: Ledger) -> None:
-    kubectl, namespace, cluster = ledger.kubectl, ledger.namespace, ledger.cluster
+    kubectl = ledger.kubectl
+    namespace = ledger.namespace
+    cluster = ledger.cluster
     cluster.wait_ready(timeout=END)
     cluster.database().execute("INSERT INTO marks VALUES (500)")
-    before, system = cluster.status()["leadership"], cluster.status()["systemIdentifier"]
+    before = cluster.status()["leadership"]
+    system = cluster.status()["systemIdentifier"]
     kubectl.apply(_in_place("given-up", {"to": "latest"}), namespace=namespace)
 
     def held() -> bool | None:
@@ -187,7 +193,9 @@ def test_a_restore_in_place_that_is_given_up_changes_nothing(ledger: Ledger) -> 
 
 def test_in_place_everything_is_as_it_was_at_that_moment(ledger: Ledger) -> None:
     """The mistake is undone on the same volumes, under the same name and password; what was there can be had back."""
-    kubectl, namespace, cluster = ledger.kubectl, ledger.namespace, ledger.cluster
+    kubectl = ledger.kubectl
+    namespace = ledger.namespace
+    cluster = ledger.cluster
     moment = sorted(ledger.commits.values())[MARKS // 2]
     expected = sorted(n for n, at in ledger.commits.items() if at <= moment)
     cluster.wait_ready(timeout=END)
@@ -197,7 +205,8 @@ def test_in_place_everything_is_as_it_was_at_that_moment(ledger: Ledger) -> None
         cluster.status()["systemIdentifier"], cluster.primary, cluster.status()["leadership"]["epoch"]
     )  # fmt: skip
     restore = one_shot(kubectl, _in_place("undo", {"time": moment.isoformat()}), namespace, timeout=END)
-    status, uid = restore["status"], restore["metadata"]["uid"]
+    status = restore["status"]
+    uid = restore["metadata"]["uid"]
     assert [s["name"] for s in status["steps"]] == [
         "check", "verify", "stop-application", "close-door", "safety-backup", "stop-instances", "restore", "start",
         "open-door", "start-application",

@@ -48,7 +48,8 @@ def run(cluster: Cluster, kind: str, name: str, spec: Object) -> Object:
 
 def test_a_failover_loses_no_acknowledged_write(shop: Cluster, nodes: Nodes, artifacts: Path) -> None:
     assert shop.database().value(SERVER_MAJOR) == 18
-    before, bench = shop.primary, Bench(shop, nodes, artifacts / "load")
+    before = shop.primary
+    bench = Bench(shop, nodes, artifacts / "load")
     result = bench.run(FAULTS["pod-delete-now"])
     assert result.lost == ()
     assert not result.gap.open_end

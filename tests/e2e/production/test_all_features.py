@@ -40,7 +40,8 @@ class Production:
     """The manifests in Git, the namespace that they are applied to, and the rows that the application has written."""
 
     def __init__(self, kubectl, namespace, s3):
-        self.kubectl, self.namespace = kubectl, namespace
+        self.kubectl = kubectl
+        self.namespace = namespace
         self.cluster = Cluster(kubectl, namespace, "shop")
         self.migration = Shop(kubectl, namespace, self.cluster)
         self.files = {file.parent.name: file.read_text() for file in SHOP.glob("postgresql/migrations/*/*.sql")}
@@ -99,7 +100,8 @@ class Production:
         """Check all rows, then write as two tenants, so that the next step has new rows to lose."""
         print(f"{datetime.now(UTC):%T} checking after {step}", flush=True)
         self.wait_ready()
-        pooled, office = self.pooled, self.office
+        pooled = self.pooled
+        office = self.office
         assert office.value("SELECT value::text FROM embedding") == "[1,2,3]"
         assert prisma(office).dumpdata() == self.rows
         if self.backfilled:

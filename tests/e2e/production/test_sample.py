@@ -29,7 +29,8 @@ def requested(pod_spec, resource):
 def test_the_production_sample(ground, kubectl, namespace):
     sample = PROJECT / "manifests/samples/cluster-production.yaml"
     manifests = {each["kind"]: each for each in yaml.safe_load_all(sample.read_text())}
-    s3, store = ground.s3(), manifests["DatabaseCluster"]["spec"]["backup"]["stores"][0]["s3"]
+    s3 = ground.s3()
+    store = manifests["DatabaseCluster"]["spec"]["backup"]["stores"][0]["s3"]
     store["endpoint"] = s3.endpoint
     del store["region"]
     s3.make_bucket(store["bucket"])

@@ -111,7 +111,8 @@ def login(cluster: Cluster, role: str, password: str) -> Database:
 
 @pytest.fixture(scope="module")
 def shop_namespace(kubectl: Kubectl, operator: Operator) -> Iterator[str]:
-    name, labels = f"recover-{uuid.uuid4().hex[:6]}", {"pod-security.kubernetes.io/enforce": "restricted"}
+    name = f"recover-{uuid.uuid4().hex[:6]}"
+    labels = {"pod-security.kubernetes.io/enforce": "restricted"}
     kubectl.apply({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": name, "labels": labels}})
     yield name
     for claim in kubectl.list("pvc", name, "matriarch.dev/evidence"):
@@ -165,7 +166,9 @@ def test_corruption_of_a_replica_re_clones_it(shop: Shop) -> None:
 
 
 def test_corruption_of_the_primary_is_restored_into_a_copy_across_an_interruption(shop: Shop) -> None:
-    cluster, kubectl, namespace = shop.cluster, shop.cluster.kubectl, shop.cluster.namespace
+    cluster = shop.cluster
+    kubectl = shop.cluster.kubectl
+    namespace = shop.cluster.namespace
     overwrite_page(cluster, cluster.primary)
     assert actions(recover(cluster, "corruption", "--dry-run")) == ["restore", "verify"]
     run(cluster, "corruption", code=2)  # not confirmed
@@ -189,7 +192,8 @@ def test_corruption_of_the_primary_is_restored_into_a_copy_across_an_interruptio
 
 def test_hardware_forces_a_promotion_after_the_only_current_volume_was_deleted(shop: Shop) -> None:
     cluster = shop.cluster
-    lost, left = cluster.primary, replica_of(cluster)
+    lost = cluster.primary
+    left = replica_of(cluster)
     assert actions(recover(cluster, "hardware", "--yes")) == []
     cluster.database().execute("UPDATE orders SET note = note WHERE id = 1")
     signal_instance(cluster, left, signal.SIGSTOP)
@@ -227,9 +231,12 @@ def test_hardware_moves_the_primary_off_a_failing_disk(shop: Shop) -> None:
 def test_ransomware_keeps_the_evidence_and_restores_dropped_tables_with_new_credentials(
     shop: Shop, tmp_path: Path
 ) -> None:
-    cluster, kubectl, namespace = shop.cluster, shop.cluster.kubectl, shop.cluster.namespace
+    cluster = shop.cluster
+    kubectl = shop.cluster.kubectl
+    namespace = shop.cluster.namespace
     volumes = {name: volume_uid(cluster, name) for name in cluster.instances()}
-    old, key = cluster.credentials(), kubectl.secret("shop-backup-key", namespace)
+    old = cluster.credentials()
+    key = kubectl.secret("shop-backup-key", namespace)
     intruder = login(cluster, ODD_ROLE, "stolen")
     attack = cluster.database().value("SELECT clock_timestamp()::text")
     cluster.database().execute("DROP TABLE orders; CREATE TABLE pay_us (wallet text)")
@@ -270,7 +277,9 @@ def test_ransomware_keeps_the_evidence_and_restores_dropped_tables_with_new_cred
 
 
 def test_site_promotes_the_replica_cluster_only_after_its_source_is_lost(shop: Shop) -> None:
-    source, kubectl, namespace = shop.cluster, shop.cluster.kubectl, shop.cluster.namespace
+    source = shop.cluster
+    kubectl = shop.cluster.kubectl
+    namespace = shop.cluster.namespace
     standby = Cluster(kubectl, namespace, "standby")
     follows = {"host": f"{source.name}-rw.{namespace}.svc", "secret": {"name": f"{source.name}-replica-tls"}}
     standby.apply(instances=1, replica={"enabled": True, "source": follows})

@@ -46,7 +46,8 @@ def copy_certificate(source: Cluster, to: Cluster) -> None:
 
 @pytest.fixture
 def sites(kubectl: Kubectl, namespace: str, other_namespace: str, tmp_path: Path) -> Iterator[Sites]:
-    east, west = Cluster(kubectl, namespace, "orders"), Cluster(kubectl, other_namespace, "orders")
+    east = Cluster(kubectl, namespace, "orders")
+    west = Cluster(kubectl, other_namespace, "orders")
     east.apply(instances=1, replica=follow(west, enabled=False))
     copy_certificate(east, west)
     west.apply(instances=1, replica=follow(east, enabled=True))
@@ -54,7 +55,8 @@ def sites(kubectl: Kubectl, namespace: str, other_namespace: str, tmp_path: Path
     east.wait_ready()
     west.wait_ready()
     config = yaml.safe_load(kubectl.run("config", "view", "--minify", "--flatten"))
-    context, server = config["contexts"][0]["context"], config["clusters"][0]["cluster"]
+    context = config["contexts"][0]["context"]
+    server = config["clusters"][0]["cluster"]
     with socket.socket() as closed:
         closed.bind(("127.0.0.1", 0))
         address = f"https://127.0.0.1:{closed.getsockname()[1]}"
@@ -74,7 +76,8 @@ def stable_names(cluster: Cluster) -> tuple[str, str | None]:
 
 
 def test_the_primary_site_moves_without_loss_and_fails_back(sites: Sites, tmp_path: Path) -> None:
-    east, west = sites.east, sites.west
+    east = sites.east
+    west = sites.west
     to_west = ("--context", "west", "--from-context", "east", "--yes")
     sites.run("site", "failover", *to_west, refused="SourceAlive")
     password = east.credentials()["password"]

@@ -66,7 +66,8 @@ def introduce(source: Cluster, to: Cluster) -> None:
     def read(kind: str, name: str) -> Object:
         return wait(f"{kind} {name}", lambda: source.kubectl.get(kind, name, source.namespace), timeout=90)
 
-    certificate, address = read("secret", "orders-replica-tls"), read("service", "orders-rw")["spec"]["clusterIP"]
+    certificate = read("secret", "orders-replica-tls")
+    address = read("service", "orders-rw")["spec"]["clusterIP"]
     for manifest in (
         {"apiVersion": "v1", "kind": "Secret", "metadata": {"name": "orders-peer-tls"}, "data": certificate["data"]},
         {"apiVersion": "v1", "kind": "Service", "metadata": {"name": "other-site"}, "spec": {"clusterIP": "None"}},
@@ -121,7 +122,8 @@ def stable_name(site: Cluster) -> str:
 def test_the_primary_moves_to_another_kubernetes_and_returns_when_that_is_lost(
     sites: Sites, second_kubernetes: cluster.Ground, tmp_path: Path
 ) -> None:
-    east, west = sites.east, sites.west
+    east = sites.east
+    west = sites.west
     east.wait_ready()
     west.wait_ready()
     wait_for_slots(east, 1)

@@ -21,7 +21,8 @@ END = 600.0  # seconds, on a busy machine
 def test_it_follows_the_archive_alone_and_takes_over(
     ground: dev_cluster.Ground, kubectl: Kubectl, namespace: str, operator: Operator
 ) -> None:
-    server, prefix = ground.s3(), uuid.uuid4().hex[:8]
+    server = ground.s3()
+    prefix = uuid.uuid4().hex[:8]
     server.make_bucket(BUCKET)
     secret = {"ACCESS_KEY_ID": server.access_key, "SECRET_ACCESS_KEY": server.secret_key}
     kubectl.apply(
@@ -29,7 +30,8 @@ def test_it_follows_the_archive_alone_and_takes_over(
     )
     store = s3_store("offsite", BUCKET, server.endpoint, "s3", prefix)
     archiving = {"stores": [store], "walArchive": {"store": "offsite"}}
-    home, away = Cluster(kubectl, namespace, "home"), Cluster(kubectl, namespace, "away")
+    home = Cluster(kubectl, namespace, "home")
+    away = Cluster(kubectl, namespace, "away")
 
     def objects(folder: str) -> dict[str, str]:
         pages = server.client().get_paginator("list_objects_v2").paginate(Bucket=BUCKET, Prefix=f"{prefix}/{folder}/")

@@ -68,7 +68,8 @@ def force_delete(cluster: Cluster, instance: str) -> None:
 @pytest.fixture
 def sites(kubectl: Kubectl, namespace: str) -> tuple[Cluster, Cluster]:
     """`home` with three instances, and its copy `away` with two; each knows the other."""
-    home, away = Cluster(kubectl, namespace, "home"), Cluster(kubectl, namespace, "away")
+    home = Cluster(kubectl, namespace, "home")
+    away = Cluster(kubectl, namespace, "away")
     home.apply(instances=3, replica=site("away", namespace, enabled=False))
     home.wait_ready(timeout=240)
     home.database().execute("CREATE TABLE t (i int)")

@@ -36,7 +36,8 @@ def rotate_under_load(cluster):
     """Rotate three times. Like a rolling restart, clients use the old and the new credentials side by side."""
     keys = ("uri", "pooler-uri")
     targets = [client(cluster, "shop-app", key) for key in keys] * 2
-    outcomes, stop = [Counter() for _ in targets], threading.Event()
+    outcomes = [Counter() for _ in targets]
+    stop = threading.Event()
 
     def log_in_and_write(slot):
         while not stop.wait(0.02):

@@ -49,7 +49,8 @@ def test_an_index_continues_through_a_failover(ground, kubectl, namespace):
             namespace=namespace,
         )
         cluster.wait_ready()
-        database, stop = cluster.database(), threading.Event()
+        database = cluster.database()
+        stop = threading.Event()
         database.execute(
             "CREATE TABLE items (id serial PRIMARY KEY, n int DEFAULT 0);"
             "INSERT INTO items (n) SELECT generate_series(1, 2000)"

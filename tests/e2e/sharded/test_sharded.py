@@ -45,7 +45,8 @@ def wait_for_buckets(cluster, **expected):
 @contextlib.contextmanager
 def adding_files(database, projects, prefix):
     """Add files to the projects in turn, on one connection. Any error fails the block."""
-    added, stop = [], threading.Event()
+    added = []
+    stop = threading.Event()
 
     async def add(connection):
         for number, project in enumerate(itertools.cycle(projects)):

@@ -48,7 +48,8 @@ class Application:
         self.cluster.kubectl.apply(deployment, namespace=self.cluster.namespace)
 
     def sql(self, statement: str) -> Any:
-        kubectl, namespace = self.cluster.kubectl, self.cluster.namespace
+        kubectl = self.cluster.kubectl
+        namespace = self.cluster.namespace
 
         def running() -> str | None:
             pods = kubectl.list("pod", namespace, f"app={self.cluster.name}")

@@ -48,12 +48,14 @@ def test_two_transactions_are_undone_and_a_dropped_table_is_restored(
     cluster = Cluster(kubectl, namespace, "site")
     cluster.apply(backup={"stores": [bucket], "walArchive": {"enabled": True}})
     cluster.wait_ready(timeout=300)
-    database, load = cluster.database(), Load(cluster)
+    database = cluster.database()
+    load = Load(cluster)
     with tunnels.to_primary(cluster) as uri:
         site = Wagtail(uri, tmp_path).create()
         run(cluster, "Backup", "base", {"cluster": "site", "method": "physical"})
         load.start(cluster.status()["effective"]["image"])
-        started, before = load.now(), {table: rows(cluster, table) for table in TABLES}
+        started = load.now()
+        before = {table: rows(cluster, table) for table in TABLES}
         delete = site.manage("shell", "-c", DELETE_ARTICLES).split()[-1]
     assert len(rows(cluster, "journal_event")) < len(before["journal_event"])
 

@@ -17,7 +17,9 @@ pytestmark = pytest.mark.timeout(850)
 def test_a_sharded_restore_has_exactly_the_rows_of_its_restore_point(make_cluster):
     live = make_cluster({"mode": "sharded", "sharded": {"buckets": 4, "tables": [{"name": "item", "key": "id"}]}})
     migrate(live, backup={"enabled": False})
-    database, acknowledged, stop = live.database(), [], threading.Event()
+    database = live.database()
+    acknowledged = []
+    stop = threading.Event()
 
     def write():
         while not stop.wait(0.05):

@@ -25,7 +25,8 @@ pytestmark = [pytest.mark.timeout(1500), pytest.mark.beside]
 
 
 def test_a_commit_is_in_the_store_within_a_minute(ground: Ground, kubectl: Kubectl, operator: Operator) -> None:
-    server, namespace = ground.s3(), f"rpo-{uuid.uuid4().hex[:6]}"
+    server = ground.s3()
+    namespace = f"rpo-{uuid.uuid4().hex[:6]}"
     server.make_bucket(BUCKET)
     secret = {"ACCESS_KEY_ID": server.access_key, "SECRET_ACCESS_KEY": server.secret_key}
     kubectl.apply({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": namespace}})

@@ -43,7 +43,8 @@ def rows(cluster: Cluster) -> list[int]:
 def test_each_store_opens_with_its_own_key_and_a_recovery_reaches_over_a_change_of_key(
     ground: dev_cluster.Ground, kubectl: Kubectl, namespace: str, operator: Operator
 ) -> None:
-    server, prefix = ground.s3(), uuid.uuid4().hex[:8]
+    server = ground.s3()
+    prefix = uuid.uuid4().hex[:8]
     server.make_bucket(BUCKET)
     secret(kubectl, namespace, "s3", ACCESS_KEY_ID=server.access_key, SECRET_ACCESS_KEY=server.secret_key)
     secret(kubectl, namespace, "far-key", key=FAR_KEY)

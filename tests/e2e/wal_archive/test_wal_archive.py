@@ -22,7 +22,8 @@ BUCKET = "e2e-wal"
 def test_every_segment_is_stored_over_a_failover(
     ground: dev_cluster.Ground, kubectl: Kubectl, namespace: str, operator: Operator, artifacts: Path
 ) -> None:
-    server, prefix = ground.s3(), uuid.uuid4().hex[:8]
+    server = ground.s3()
+    prefix = uuid.uuid4().hex[:8]
     server.make_bucket(BUCKET)
     secret = {"ACCESS_KEY_ID": server.access_key, "SECRET_ACCESS_KEY": server.secret_key}
     kubectl.apply(

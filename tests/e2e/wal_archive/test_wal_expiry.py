@@ -23,7 +23,8 @@ BUCKET = "e2e-expiry"
 def test_wal_that_nothing_needs_goes_and_a_robbed_store_is_known(
     ground: dev_cluster.Ground, kubectl: Kubectl, namespace: str, operator: Operator
 ) -> None:
-    server, prefix = ground.s3(), uuid.uuid4().hex[:8]
+    server = ground.s3()
+    prefix = uuid.uuid4().hex[:8]
     server.make_bucket(BUCKET)
     secret = {"ACCESS_KEY_ID": server.access_key, "SECRET_ACCESS_KEY": server.secret_key}
     for name in ("s3", "s3-delete"):

@@ -39,7 +39,8 @@ def engine(monkeypatch: pytest.MonkeyPatch) -> Iterator[Path]:
     folder = Path(tempfile.mkdtemp(prefix="docker-"))  # short enough for sockets
     for file in debian.download(["docker.io", "docker-cli", "docker-buildx"], folder / "apt", suite=base.SUITE):
         run("dpkg-deb", "--extract", file, folder)
-    containerd, host = folder / "containerd.sock", f"unix://{folder}/docker.sock"
+    containerd = folder / "containerd.sock"
+    host = f"unix://{folder}/docker.sock"
     daemon = {
         "hosts": [host],
         "containerd": str(containerd),

@@ -15,7 +15,8 @@ from pathlib import Path
 from dev import debian
 from dev.host import run
 
-CURRENT, ARCHIVE = "trixie-pgdg", "trixie-pgdg-archive"
+CURRENT = "trixie-pgdg"
+ARCHIVE = "trixie-pgdg-archive"
 SUFFIX = ".pgdg13+1"
 EXTENSIONS = ("age", "cron", "hypopg", "partman", "pg-qualstats", "pgaudit", "pglogical", "pgvector", "timescaledb")
 UNWANTED = {
@@ -62,7 +63,8 @@ def _adapt(file: Path, compiled: Path) -> Path:
         version = "17.99-1"  # newer than Debian's security archive
         control = re.sub(r"(?m)^Breaks: .*\n", "", control) + "Breaks: postgresql-17-timescaledb (<< 2.29.1)\n"
     elif name == "postgresql-17-partman":
-        version, scripts = "5.5.0-1", tree / "usr/share/postgresql/17/extension"
+        version = "5.5.0-1"
+        scripts = tree / "usr/share/postgresql/17/extension"
         (scripts / "pg_partman--5.2.4.sql").unlink()
         for path in compiled.glob("usr/share/postgresql/18/extension/pg_partman*"):
             shutil.copy(path, scripts)
@@ -80,19 +82,23 @@ def _add_to_pool(root: Path, tree: Path) -> str:
     file = root / "pool/main" / tree.parent.name / f"{tree.name}.deb"
     file.parent.mkdir(parents=True, exist_ok=True)
     run("dpkg-deb", "--build", "-Znone", tree, file)
-    control, digest = (tree / "DEBIAN/control").read_text(), hashlib.sha256(file.read_bytes()).hexdigest()
+    control = (tree / "DEBIAN/control").read_text()
+    digest = hashlib.sha256(file.read_bytes()).hexdigest()
     return f"{control}Filename: {file.relative_to(root)}\nSize: {file.stat().st_size}\nSHA256: {digest}\n\n"
 
 
 def _sign(root: Path, indexes: dict[str, str]) -> None:
-    home, architecture = root / "gpg", run("dpkg", "--print-architecture").strip()
+    home = root / "gpg"
+    architecture = run("dpkg", "--print-architecture").strip()
     home.mkdir(mode=0o700)
     gpg = ("gpg", "--homedir", home, "--batch", "--passphrase", "")
     try:
         run(*gpg, "--quick-generate-key", "Test repository", "ed25519", "sign")
         run(*gpg, "--armor", "--output", root / "key.asc", "--export")
         for suite, text in indexes.items():
-            folder, name, index = root / "dists" / suite, f"main/binary-{architecture}/Packages", text.encode()
+            folder = root / "dists" / suite
+            name = f"main/binary-{architecture}/Packages"
+            index = text.encode()
             (folder / name).parent.mkdir(parents=True)
             (folder / name).write_bytes(index)
             release = (

@@ -78,7 +78,8 @@ def test_a_volume_of_debians_image_keeps_working(
         return Volume(on, tmp_path).sql(script, version=version, preload="timescaledb,age")
 
     samples = {name: SAMPLES[name] for name in ("age", "timescaledb", "pg_partman", "vector")}
-    reads, from_pgdg = [sample.read for sample in samples.values()], rootfs.of_image(image)
+    reads = [sample.read for sample in samples.values()]
+    from_pgdg = rootfs.of_image(image)
     from_debian.run([f"/usr/lib/postgresql/{version}/bin/initdb", "-N", f"{VOLUME}/pgdata"], data=tmp_path)
     create = [f"CREATE EXTENSION {name}" for name in samples]
     sql(from_debian, *create, COMMON, *(sample.fill for sample in samples.values()))

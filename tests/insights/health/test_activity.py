@@ -125,7 +125,8 @@ async def test_the_doctor_sees_a_long_statement_or_reports_that_it_is_hidden(dat
     url = database.postgres.url(database.name, "postgres")
     async with running(url) as (connection, _):
         shown = await listed(database, connection.get_server_pid())
-        report, blind = await open_source(url).report(), await open_source(database.url).report()
+        report = await open_source(url).report()
+        blind = await open_source(database.url).report()
         assert "pg_monitor" in matriarch("activity", "--url", database.url)
     assert [(each.id, each.evidence["statementId"]) for each in report.findings] == [("long-running-query", shown.id)]
     assert "warn" in {check.result for check in check_performance(PerformanceFacts(report))}

@@ -55,7 +55,8 @@ def api(tmp_path: Path) -> Iterator[tuple[Responses, dict[str, str]]]:
             status, body = responses.get(path, (404, {"kind": "Status", "reason": "NotFound"}))
             token = "insights-token" if path.startswith(TLS) else None
             if (self.headers["Authorization"], self.headers[TOKEN_HEADER]) != ("Bearer user-token", token):
-                status, body = 401, {"reason": "Unauthorized", "message": "Wrong token."}
+                status = 401
+                body = {"reason": "Unauthorized", "message": "Wrong token."}
             self.send_response(status)
             self.end_headers()
             self.wfile.write(body if isinstance(body, bytes) else json.dumps(body).encode())

@@ -44,7 +44,8 @@ async def test_healthy_codepal_on_postgresql_passes(database):
 
 
 def test_backups_and_migrations_of_sqlite(codepal, tmp_path):
-    url, store = f"file:{codepal}", tmp_path / "store"
+    url = f"file:{codepal}"
+    store = tmp_path / "store"
     options = ("--url", url, "--store", store, "--migrations", sqlite.MIGRATIONS)
     assert doctor("backups", "--store", store, expect=1)["backups/store"] == "fail"
     store.mkdir()
@@ -80,7 +81,8 @@ def test_a_role_that_cannot_read_a_table_fails_the_backup_permissions(database, 
 
 
 def test_replication_with_a_real_standby(tools: Path, short_folder: Path):
-    primary, standby = Postgres(short_folder / "primary").create(), None
+    primary = Postgres(short_folder / "primary").create()
+    standby = None
     try:
         standby = primary.clone(short_folder / "standby")
         primary.sql("ALTER SYSTEM SET synchronous_standby_names = 'ANY 1 (*)'", "SELECT pg_reload_conf()")

@@ -16,7 +16,8 @@ def comparison(tool: str, engine: str, tmp_path: Path, request: pytest.FixtureRe
     if engine == "sqlite":
         url = f"file:{tmp_path / 'theirs.db'}"
     else:
-        server, name = request.getfixturevalue("server"), f"theirs_{uuid.uuid4().hex[:8]}"
+        server = request.getfixturevalue("server")
+        name = f"theirs_{uuid.uuid4().hex[:8]}"
         server.sql(f"CREATE DATABASE {name} OWNER app")
         url = server.url(name, "app")
     return Comparison(tool, tmp_path / "application" / "migrations", ours, replace(ours, url=url))

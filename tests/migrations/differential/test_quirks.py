@@ -12,9 +12,12 @@ from dev.host import DevError
 from tests.migrations.differential.comparison import Comparison, snapshot
 
 STEPS = "CREATE TABLE steps (position integer, name text);\n"
-GOOSE_UP, GOOSE_DOWN = "-- +goose Up\n", "-- +goose Down\n"
-DBMATE_UP, DBMATE_DOWN = "-- migrate:up\n", "-- migrate:down\n"
-NODE_UP, NODE_DOWN = "-- Up Migration\n", "-- Down Migration\n"
+GOOSE_UP = "-- +goose Up\n"
+GOOSE_DOWN = "-- +goose Down\n"
+DBMATE_UP = "-- migrate:up\n"
+DBMATE_DOWN = "-- migrate:down\n"
+NODE_UP = "-- Up Migration\n"
+NODE_DOWN = "-- Down Migration\n"
 BREAKPOINT = "--> statement-breakpoint\n"
 FAMILY = """CREATE TABLE parent (id integer PRIMARY KEY);
 CREATE TABLE child (parent_id integer REFERENCES parent ON DELETE CASCADE);
@@ -36,7 +39,8 @@ def step(name: str) -> str:
     return f"INSERT INTO steps SELECT count(*), '{name}' FROM steps;\n"
 
 
-UP, DOWN = step("up"), step("down")
+UP = step("up")
+DOWN = step("down")
 
 
 def goose(sql: str) -> str:

@@ -121,7 +121,8 @@ def test_our_verdict_on_a_value_is_postgresqls(pg_rootfs: Rootfs) -> None:
     answers = pg_rootfs.run(["bash", "-c", SCRIPT], stdin="\n".join(lines) + "\n", timeout=300).split()
     assert len(answers) == len(cases)
     known = catalogue(POSTGRES_VERSION)
-    refused_by_us, missed_by_us = [], []
+    refused_by_us = []
+    missed_by_us = []
     for case, error in zip(cases, answers, strict=True):
         parameter = known[case.name]
         plain = parameter.problem(case.value) is None
@@ -143,8 +144,10 @@ def test_the_catalogue_is_what_the_server_says(pg_rootfs: Rootfs) -> None:
     del pg_rootfs  # `text()` uses it; asking for it here gives its error message
     made: dict[str, str] = {}
     exec(compile(generator.text(), "catalogue", "exec"), made)
-    theirs, ours = made["PARAMETERS"].splitlines(), catalogue_17.PARAMETERS.splitlines()
-    image, catalogued = _minor(made["MADE_FROM"]), _minor(catalogue_17.MADE_FROM)
+    theirs = made["PARAMETERS"].splitlines()
+    ours = catalogue_17.PARAMETERS.splitlines()
+    image = _minor(made["MADE_FROM"])
+    catalogued = _minor(catalogue_17.MADE_FROM)
     assert image >= catalogued, "the image misses an update of PostgreSQL: has its build seen the security archive?"
     if image == catalogued:
         assert theirs == ours

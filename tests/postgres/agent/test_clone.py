@@ -370,7 +370,8 @@ async def _kill_after(member: Member, delay: float, call: str, upstream: Upstrea
 async def test_wal_past_the_fork_that_was_not_replayed_needs_a_second_look(box: Box) -> None:
     """pg_rewind goes by what was replayed. With a reader in the way that may end before the fork."""
     one = await box.primary()
-    two, three = await box.standby(2, one), await box.standby(3, one)
+    two = await box.standby(2, one)
+    three = await box.standby(3, one)
     await two.sql("SELECT pg_wal_replay_pause()")
     await one.sql("CREATE TABLE t AS SELECT generate_series(1, 1000) AS i")
     await one.server.quorum.confirm_flushed(await one.server.quorum.write_record(), [two.name, three.name], 2)

@@ -39,7 +39,8 @@ async def _looks(member: Member, holder: Member, lease: LeaseState, *, within: f
     env: Any = SimpleNamespace(instance=member.instance, node="n")
     heartbeat: Any = SimpleNamespace(view=SimpleNamespace(peers=()))
     instance = Instance(env, nobody, nobody, leases, nobody, heartbeat, member.server, nobody, nobody)
-    instance.me, instance.server_role = _name(member), "starting"
+    instance.me = _name(member)
+    instance.server_role = "starting"
     instance.addresses = {holder.instance: holder.address}
     follower = Follower(instance)
     follower.upstream = lambda *_: member.upstream(holder)  # type: ignore[method-assign]  # which knows the port

@@ -355,7 +355,8 @@ async def test_clients_that_come_during_a_stop_and_say_nothing_do_not_hold_it_up
 
 async def test_a_stop_waits_for_the_heir_and_not_for_a_replica_that_hangs(box: Box) -> None:
     one = await box.primary()
-    two, three = await box.standby(2, one), await box.standby(3, one)
+    two = await box.standby(2, one)
+    three = await box.standby(3, one)
     (receiver,) = three.children("walreceiver")
     os.kill(receiver, signal.SIGSTOP)
     try:

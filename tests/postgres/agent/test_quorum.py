@@ -265,7 +265,8 @@ async def test_who_has_commits_not_wait_is_found(box: Box) -> None:
 @contextmanager
 def _no_more_processes(postmaster: int) -> Iterator[None]:
     """As when a Pod has as many as it may: the postmaster can't fork."""
-    root, everything = Path("/sys/fs/cgroup"), Path("/sys/fs/cgroup/cgroup.procs")
+    root = Path("/sys/fs/cgroup")
+    everything = Path("/sys/fs/cgroup/cgroup.procs")
     if everything.exists():
         (root / "cgroup.subtree_control").write_text("+pids")
     else:

@@ -42,7 +42,8 @@ async def test_a_rolled_back_replica_is_elected_only_after_it_has_caught_up(box:
     monkeypatch.setattr(renewals, "CALM", 0.5)
     async with two_sites(box, monkeypatch) as (primary, _):
         replica = Site(box.member(3), primary.api, primary.replica, primary.cluster)
-        volume, snapshot = replica.member.paths.volume, box.root / "snapshot"
+        volume = replica.member.paths.volume
+        snapshot = box.root / "snapshot"
 
         async def is_refused() -> bool:
             result = await election_result(replica)

@@ -203,8 +203,10 @@ class _Here:
     """An instance, as far as its settings go."""
 
     def __init__(self, member: Member) -> None:
-        self.member, self.server = member, member.server
-        self.settings, self.gate = SettingsState(), GateState("open")
+        self.member = member
+        self.server = member.server
+        self.settings = SettingsState()
+        self.gate = GateState("open")
 
     async def apply(self) -> None:
         await self.server.lifecycle.configure(replace(self.member.settings, summarize=self.settings.summarizer_enabled))

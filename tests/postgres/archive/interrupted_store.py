@@ -15,7 +15,8 @@ class Mortal:
     """A store whose `calls`-th change is the last: it is made, and nobody hears of it."""
 
     def __init__(self, store: Store, calls: int) -> None:
-        self._store, self._left = store, calls
+        self._store = store
+        self._left = calls
 
     def __getattr__(self, name: str) -> Any:
         return getattr(self._store, name)

@@ -20,7 +20,8 @@ def test_the_reported_time_follows_the_archived_commits(place, store):
         archiver.start()
         before = time.time()
         server.sql("SELECT pg_sleep(0.1)", "CREATE TABLE archived ()", "SELECT pg_switch_wal()")
-        flushed, after = parse_lsn(server.sql("SELECT pg_current_wal_flush_lsn()::text")[0][0]), time.time()
+        flushed = parse_lsn(server.sql("SELECT pg_current_wal_flush_lsn()::text")[0][0])
+        after = time.time()
 
         def report():
             return json.loads(archiver.ask(f"status leads 1 {flushed}"))["continuous"] or {}

@@ -75,7 +75,8 @@ def test_it_reads_ahead_and_no_further_than_it_may(client: Path, archiver: Archi
 
 @pytest.mark.parametrize("how", ["altered", "truncated", "empty", "swapped"])
 def test_a_damaged_object_is_refused(client: Path, archiver: Archiver, place: Path, how: str) -> None:
-    store, key = archiver.store, NAMES[2].key(encrypted=True)
+    store = archiver.store
+    key = NAMES[2].key(encrypted=True)
     raw = store.get(key)
     assert raw is not None
     other = store.get(NAMES[3].key(encrypted=True))

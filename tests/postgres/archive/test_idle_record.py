@@ -89,13 +89,15 @@ def backup_of_a_replica(server, store, folder):
 @pytest.mark.parametrize("base", ["primary", "replica"])
 def test_recovery_into_the_idle_period_from_the_store_alone(source, place, base):
     server, archiver = source
-    store, opened = archiver.store, physical_backup(archiver.store, server)
+    store = archiver.store
+    opened = physical_backup(archiver.store, server)
     ((between,),) = server.sql("INSERT INTO marks VALUES (1)", "SELECT clock_timestamp()")
     server.sql("INSERT INTO marks VALUES (2)", SWITCH)
     if base == "replica":
         opened = backup_of_a_replica(server, store, place / "s")
     wait(lambda: not ready(server), "all is archived")
-    idle, record = datetime.now(UTC), inspect_open_segment(server)
+    idle = datetime.now(UTC)
+    record = inspect_open_segment(server)
     world = World(place, archiver, opened, {}, None)
 
     def recover(time, volume=None):

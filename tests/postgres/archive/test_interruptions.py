@@ -23,7 +23,8 @@ KEPT = "wal_keep_size = 4GB"  # nothing is recycled, so that everything can be c
 
 def compare(server: Postgres, archiver: Archiver) -> int:
     """How many files PostgreSQL counts as archived, each of them equal in the store."""
-    vault, compared = archiver.vault(), 0
+    vault = archiver.vault()
+    compared = 0
     for text in sorted(done(server)):
         name = parse(text)
         assert name is not None

@@ -93,7 +93,8 @@ def test_to_a_second_to_a_name_and_to_the_end(
         assert says in restore(folder, "--target-time", moment.isoformat(), code=1)
         assert not folder.exists()
 
-    first, last = min(commits.values()), max(commits.values())
+    first = min(commits.values())
+    last = max(commits.values())
     moment = first + (last - first) * random.random()  # another one each time
     until = sorted(n for n, at in commits.items() if at <= moment)
     for words, expected in (

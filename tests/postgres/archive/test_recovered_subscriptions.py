@@ -55,7 +55,8 @@ def recovered(
     store: StoreSpec, place: Path, *, replaced: ClusterIdentity | None = None
 ) -> tuple[Result, list[tuple[object, ...]]]:
     """What the Job says, and the subscriptions of the server that it made."""
-    volume, keys = place / "v", place / "keys"
+    volume = place / "v"
+    keys = place / "keys"
     for folder in (volume, keys):
         folder.mkdir()
     (keys / "k").write_bytes(KEY.secret)
@@ -110,7 +111,8 @@ def test_in_place_a_person_decides_whether_the_publisher_s_next_changes_fit(
 
 
 def test_a_database_that_an_import_closed_is_reported(place: Path) -> None:
-    server, store = Postgres(place / "p").create(), StoreSpec(local=LocalStore(path=str(place / "store")))
+    server = Postgres(place / "p").create()
+    store = StoreSpec(local=LocalStore(path=str(place / "store")))
     try:
         server.sql("CREATE DATABASE shop", "ALTER DATABASE shop SET matriarch.import_closed = 'on'")
         (place / "store").mkdir()

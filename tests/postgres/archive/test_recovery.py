@@ -34,7 +34,8 @@ pytestmark = pytest.mark.timeout(240)
 
 @pytest.fixture(scope="module")
 def world(tools: Path, short_folder: Path, tmp_path_factory: pytest.TempPathFactory) -> World:
-    place, stored = short_folder / "rec", tmp_path_factory.mktemp("store")
+    place = short_folder / "rec"
+    stored = tmp_path_factory.mktemp("store")
     place.mkdir()
     server = Postgres(place / "p").create()
     server.stop()
@@ -73,7 +74,8 @@ def _insert(server: Postgres, numbers: range) -> None:
 
 
 def test_exactly_what_was_committed_before_a_random_moment(world: World) -> None:
-    first, last = min(world.commits.values()), max(world.commits.values())
+    first = min(world.commits.values())
+    last = max(world.commits.values())
     moment = first + (last - first) * random.random()  # another one each time
     wish = RecoveryTarget(kind="time", value=moment.isoformat())
     checked = world.run(wish, None)
@@ -128,7 +130,8 @@ def test_to_other_targets(world: World, moment: RecoveryTarget, expected: range)
 
 def test_what_cannot_be_reached_is_refused_and_nothing_is_written(world: World) -> None:
     ended = datetime.fromisoformat(world.opened.body.finished)
-    late, early = datetime.now(UTC) + timedelta(seconds=5), ended - timedelta(seconds=5)
+    late = datetime.now(UTC) + timedelta(seconds=5)
+    early = ended - timedelta(seconds=5)
     volume = volume_in(world.place)
     for moment, reason in (
         (RecoveryTarget(kind="time", value=late.isoformat()), Reason.TARGET_TOO_LATE),
@@ -226,7 +229,8 @@ def test_what_is_archived_after_the_decision_does_not_come_in(world: World) -> N
 
 
 def test_killed_at_random_it_leaves_nothing_that_passes_as_data(world: World) -> None:
-    wish, volume = RecoveryTarget(kind="latest"), volume_in(world.place)
+    wish = RecoveryTarget(kind="latest")
+    volume = volume_in(world.place)
     environment = {
         **os.environ,
         "PYTHONPATH": "operator",
@@ -286,7 +290,8 @@ def test_in_place_what_is_there_is_read_and_not_touched(world: World) -> None:
 def test_killed_at_random_in_place_the_data_is_as_it_was(world: World) -> None:
     volume = volume_in(world.place)
     assert world.run(RecoveryTarget(kind="latest"), volume).ok
-    before, wish = _digests(volume / "pgdata"), RecoveryTarget(kind="name", value="half")
+    before = _digests(volume / "pgdata")
+    wish = RecoveryTarget(kind="name", value="half")
     environment = {
         **os.environ,
         "PYTHONPATH": "operator",

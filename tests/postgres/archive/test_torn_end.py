@@ -42,7 +42,8 @@ def test_what_lies_before_the_hole_is_restored(place: Path, tmp_path: Path, monk
         archiver.stop()
     end = format_lsn(segment_start(files[-1]) + SEGMENT_SIZE)
     world = World(place, archiver, opened, {}, WalPoint(timeline=1, lsn=end))
-    store, hole = archiver.store, files[3]
+    store = archiver.store
+    hole = files[3]
     victim = next(e.key for e in store.list("wal") if hole in e.key)
     whole = store.get(victim)
     assert whole is not None

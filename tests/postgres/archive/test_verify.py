@@ -50,7 +50,8 @@ class World:
 
 @pytest.fixture(scope="module")
 def world(tools: Path, short_folder: Path, tmp_path_factory: pytest.TempPathFactory) -> World:
-    place, root = short_folder / "every", tmp_path_factory.mktemp("store")
+    place = short_folder / "every"
+    root = tmp_path_factory.mktemp("store")
     place.mkdir()
     server = Postgres(place / "p").create()
     server.stop()
@@ -129,7 +130,8 @@ def test_from_the_root_of_a_bucket(
     world: World, s3server: S3Server, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     s3server.make_bucket("everything")
-    bucket, there = Path(s3server.folder) / "data" / "everything", s3(s3server, "everything", tmp_path / "c", prefix="")
+    bucket = Path(s3server.folder) / "data" / "everything"
+    there = s3(s3server, "everything", tmp_path / "c", prefix="")
     for entry in (here := local(world.root)).list(""):
         there.put(entry.key, here.get(entry.key) or b"")
     monkeypatch.setenv("AWS_ACCESS_KEY_ID", s3server.access_key)

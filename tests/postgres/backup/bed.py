@@ -163,7 +163,8 @@ def install_extensions(server: Postgres, rootfs: Path, extensions: Mapping[str, 
 
     Other tests share the image's folder, so a copy is mounted over it for this server only.
     """
-    original, copy = rootfs / f"usr/share/postgresql/{POSTGRES_VERSION}/extension", server.folder / "extension"
+    original = rootfs / f"usr/share/postgresql/{POSTGRES_VERSION}/extension"
+    copy = server.folder / "extension"
     shutil.copytree(original, copy, symlinks=True)
     for name, (control, script) in extensions.items():
         (copy / f"{name}.control").write_text(f"default_version = '1'\n{control}\n")

@@ -48,7 +48,10 @@ class Place:
     """A prefix of the bucket, straight and through the proxy."""
 
     def __init__(self, proxy: FaultProxy, real: S3Server, folder: Path, name: str) -> None:
-        self.proxy, self._real, self._folder, self.prefix = proxy, real, folder, name
+        self.proxy = proxy
+        self._real = real
+        self._folder = folder
+        self.prefix = name
         self.straight: S3 = s3(real, "backups", folder / "credentials", prefix=name)
         who = (real.port, real.access_key)
         self.straight._made = _clients.get(who) or _clients.setdefault(who, self.straight.client)
@@ -63,7 +66,8 @@ class Place:
 
     def copied(self, name: str) -> Place:
         """The same objects below another prefix."""
-        other, client = Place(self.proxy, self._real, self._folder, name), self.straight.client
+        other = Place(self.proxy, self._real, self._folder, name)
+        client = self.straight.client
         for entry in self.straight.list(""):
             source = {"Bucket": "backups", "Key": f"{self.prefix}/{entry.key}"}
             client.copy_object(Bucket="backups", Key=f"{name}/{entry.key}", CopySource=source)  # type: ignore[arg-type]

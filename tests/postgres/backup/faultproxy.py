@@ -70,7 +70,9 @@ class FaultProxy:
         self._real = real
         self.server: Any = replace(real, port=port)
         self._lock = threading.Lock()
-        self._at, self._fault, self._for_good = 0, Fault.RESET, False
+        self._at = 0
+        self._fault = Fault.RESET
+        self._for_good = False
         self._of: Callable[[Request], bool] = lambda _: True
         self.seen: list[Request] = []
         self.struck: list[Request] = []
@@ -81,8 +83,12 @@ class FaultProxy:
     ) -> None:
         """Count anew; strike the `at`-th request (0: none) of those that `of` picks, and with `for_good` all after."""
         with self._lock:
-            self._at, self._fault, self._for_good, self._of = at, fault, for_good, of
-            self.seen, self.struck = [], []
+            self._at = at
+            self._fault = fault
+            self._for_good = for_good
+            self._of = of
+            self.seen = []
+            self.struck = []
 
     def calm(self) -> None:
         self.strike(0, Fault.RESET)
@@ -104,7 +110,8 @@ class FaultProxy:
             head = [line for line in iter(incoming.readline, b"\r\n") if line]
             if not head:
                 return
-            length, kept = 0, head[:1]
+            length = 0
+            kept = head[:1]
             for line in head[1:]:
                 name, _, value = line.partition(b":")
                 match name.lower():

@@ -59,7 +59,8 @@ class Workload:
     """A random history of tables, indexes and databases, the same for the same seed."""
 
     def __init__(self, server: Postgres, seed: int) -> None:
-        self.server, self.dice = server, random.Random(seed)
+        self.server = server
+        self.dice = random.Random(seed)
         self.tables: list[str] = []
         self.databases: list[str] = []
         self._next = 1000 * seed  # one server may see several histories
@@ -116,7 +117,8 @@ class Workload:
 
     def shrink(self) -> None:
         """The end of the table goes, by VACUUM, and often grows again: the same pages, another content."""
-        table, share = self._table(), self.dice.choice([0.1, 0.6])
+        table = self._table()
+        share = self.dice.choice([0.1, 0.6])
         self.server.sql(
             f"DELETE FROM {table} WHERE id > (SELECT coalesce(max(id), 0) FROM {table}) * {share}",
             f"VACUUM (TRUNCATE) {table}",

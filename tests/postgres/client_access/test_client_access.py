@@ -23,11 +23,9 @@ from tests.unit.postgres.config.samples import GOOD
 __all__ = ["pair", "pooler", "service"]
 
 ORDER = "SELECT string_agg(x, ' ' ORDER BY x) FROM unnest(ARRAY['apple', 'Banana', 'Äpfel', 'Zebra']) x"
-BY_CODE_POINT, BY_DICTIONARY, SWEDISH = (
-    "Banana Zebra apple Äpfel",
-    "Äpfel apple Banana Zebra",
-    "apple Banana Zebra Äpfel",
-)
+BY_CODE_POINT = "Banana Zebra apple Äpfel"
+BY_DICTIONARY = "Äpfel apple Banana Zebra"
+SWEDISH = "apple Banana Zebra Äpfel"
 
 
 def logs_in(member: Member, options: str) -> bool:
@@ -70,8 +68,11 @@ def mount(member: Member, values: dict[str, str], cluster_ca: str) -> None:
 async def test_clients_and_replicas_verify_an_own_certificate_whose_ca_signs_no_logins(
     box: Box, tmp_path: Path
 ) -> None:
-    one, two, ca = await box.primary(), box.member(2), company_ca()
-    postmaster, cluster_ca = one.server.postmaster(), (one.paths.secret / "ca.crt").read_text()
+    one = await box.primary()
+    two = box.member(2)
+    ca = company_ca()
+    postmaster = one.server.postmaster()
+    cluster_ca = (one.paths.secret / "ca.crt").read_text()
     for member in (one, two):
         mount(member, issue(ca, ["db.example.com", "*.orders-members.test.svc"]), cluster_ca)
     (tmp_path / "ca.crt").write_text(ca.certificate)
@@ -100,7 +101,8 @@ async def test_clients_and_replicas_verify_an_own_certificate_whose_ca_signs_no_
 
 
 async def test_the_pooler_presents_a_renewed_certificate_and_keeps_its_clients(pooler: Pooler) -> None:
-    client, values = await pooler.connect(), issue(company_ca(), ["db.example.com"])
+    client = await pooler.connect()
+    values = issue(company_ca(), ["db.example.com"])
     (pooler.folder / "server.crt").write_text(values["tls.crt"])
     (pooler.folder / "server.key").write_text(values["tls.key"])
     await pooler.console.query("RELOAD")

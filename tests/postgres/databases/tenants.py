@@ -34,6 +34,7 @@ LAYOUTS = {"partitioned": f"{PARTITIONED}; {ROWS}", "inherited": INHERITED}
 def apply_role(database, name, **spec):
     cluster = Cluster("orders", "prod", "uid", "app", database.name, has_members=False, hba_users=set())
     role = DatabaseRole.model_validate(manifest("DatabaseRole", {"name": name, **spec}))
-    desired, outcome = desired_role(role, cluster, Credentials(name, "secret", b"s" * 16)), Outcome()
+    desired = desired_role(role, cluster, Credentials(name, "secret", b"s" * 16))
+    outcome = Outcome()
     in_loop(apply_roles(lambda dbname: database.connect(dbname, "postgres"), database.name, [desired], {name: outcome}))
     return outcome

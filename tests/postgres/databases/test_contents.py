@@ -38,7 +38,9 @@ def test_the_sample_creates_a_database_with_its_locale_and_tables(plain_server):
 
 def test_odd_names_stay_names(plain_server):
     plain_server.sql(f"CREATE ROLE {quote(ODD)} LOGIN")
-    odd, name, table = Managed(plain_server, ODD), quote(ODD), quote(ODD, ODD)
+    odd = Managed(plain_server, ODD)
+    name = quote(ODD)
+    table = quote(ODD, ODD)
     odd.apply(
         owner=ODD,
         schemas=[{"name": ODD}],

@@ -74,7 +74,8 @@ def test_a_job_of_a_role_that_bypasses_policies_deletes_the_rows(preloaded):
 
 
 def test_a_job_is_reported_for_the_database_in_which_it_runs(preloaded):
-    other, spec = Managed(preloaded.server, "other"), {"initSql": TABLE, **secured()}
+    other = Managed(preloaded.server, "other")
+    spec = {"initSql": TABLE, **secured()}
     other.apply(**spec)  # pg_cron's database does not exist yet.
     preloaded.apply(**SPEC)
     assert reported(other, **spec) == set()

@@ -79,7 +79,8 @@ def test_a_logical_restore_keeps_the_partitions_protected(partitioned, database,
 def test_the_owner_backs_up_and_restores_protected_partitions_in_place(partitioned, database, tmp_path):
     spec = {"rowSecurity": SPEC["rowSecurity"]}
     database.apply(**spec)
-    store, servers = local(tmp_path / "store"), [Server.from_url(partitioned.url)]
+    store = local(tmp_path / "store")
+    servers = [Server.from_url(partitioned.url)]
     make_backup(store, database.server, servers=servers, cluster=None, task={"databases": (database.name,)})
     database.sql("TRUNCATE notes")
     task = RestoreTask(backup="latest", mode="in-place", restore_id="r")

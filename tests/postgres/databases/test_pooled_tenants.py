@@ -71,7 +71,8 @@ async def tenants(client, query="TABLE notes"):
 async def test_no_client_inherits_a_tenant(pooler, reload):
     for leave, read in LEAKS:
         await reload(reset=False)
-        first, second = await pooler.connect(*LOGIN), await pooler.connect(*LOGIN)
+        first = await pooler.connect(*LOGIN)
+        second = await pooler.connect(*LOGIN)
         await first.execute(leave)
         assert await tenants(second, read) == ["ann"], leave
 

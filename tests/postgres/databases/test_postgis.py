@@ -58,7 +58,8 @@ def test_the_owner_writes_reference_systems_and_topologies_but_adds_no_code(maps
 
 
 def test_the_advice_for_the_geocoder_works(maps):
-    extensions, statement = [{"name": "postgis_tiger_geocoder"}], "CREATE EXTENSION postgis_tiger_geocoder"
+    extensions = [{"name": "postgis_tiger_geocoder"}]
+    statement = "CREATE EXTENSION postgis_tiger_geocoder"
     outcome = maps.attempt(extensions=extensions)
     assert reason(outcome) == "StatementFailed"
     assert statement in outcome.pending[0].verdict.message

@@ -81,7 +81,8 @@ def test_damaged_files_and_a_backup_that_is_gone(folder_store: StoreSpec, source
 
 def test_an_empty_backup(folder_store: StoreSpec, place: Path, tmp_path: Path) -> None:
     """It restores without a fault, and that is the fault."""
-    server, store = Postgres(place / "p").create(), open_store(folder_store)
+    server = Postgres(place / "p").create()
+    store = open_store(folder_store)
     try:
         server.sql("CREATE DATABASE app")
         nothing = "the server was empty"
@@ -119,7 +120,8 @@ def test_an_index_that_does_not_know_its_table(folder_store: StoreSpec, place: P
 def test_a_dump_that_does_not_load_is_not_restored_as_the_newest(
     folder_store: StoreSpec, place: Path, tmp_path: Path
 ) -> None:
-    server, store = Postgres(place / "p").create(), open_store(folder_store)
+    server = Postgres(place / "p").create()
+    store = open_store(folder_store)
     try:
         server.sql("CREATE DATABASE app")
         server.sql(
@@ -157,7 +159,8 @@ def raw(store: Store, key: str) -> bytes:
 def test_an_earlier_base_backup_replaces_a_damaged_one_if_wal_connects_them(archived: Archived, tmp_path: Path) -> None:
     store = archived.store
     archived.postgres.sql("CREATE TABLE marks (n int)")
-    first, second = archived.backup(), archived.backup()
+    first = archived.backup()
+    second = archived.backup()
     archived.postgres.sql("INSERT INTO marks VALUES (1)")
     archived.switch()
     archived.stop()
@@ -180,7 +183,9 @@ def test_an_earlier_base_backup_replaces_a_damaged_one_if_wal_connects_them(arch
 
 
 def test_wal_that_is_missing_or_damaged(archived: Archived, tmp_path: Path) -> None:
-    server, store, folder = archived.postgres, archived.store, tmp_path / "drill"
+    server = archived.postgres
+    store = archived.store
+    folder = tmp_path / "drill"
     server.sql("CREATE TABLE marks (n int)")
     backup: OpenedManifest = archived.backup()
     ends = []
@@ -192,7 +197,8 @@ def test_wal_that_is_missing_or_damaged(archived: Archived, tmp_path: Path) -> N
     good = drill(archived.spec, folder, backup, archive=True, archived_to=ends[-1], queries=asked)
     assert good.ok, good.message
 
-    middle, last = archived.key(archived.segments()[-2]), archived.key(archived.segments()[-1])
+    middle = archived.key(archived.segments()[-2])
+    last = archived.key(archived.segments()[-1])
     kept = raw(store, middle)
     store.delete(middle)
     name = middle.rpartition("/")[2].partition(".")[0]

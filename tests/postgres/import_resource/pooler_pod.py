@@ -56,8 +56,11 @@ def cluster_endpoint(server):
 
 @contextlib.asynccontextmanager
 async def pooler_pod(server, route=None, **settings):
-    box, port, control_port = server.box, free_port(), free_port()
-    folder, program = box.root / f"pooler{port}", str(box.bin / "pgbouncer")
+    box = server.box
+    port = free_port()
+    control_port = free_port()
+    folder = box.root / f"pooler{port}"
+    program = str(box.bin / "pgbouncer")
     box.ca.issue(POOLER_ROLE, folder, "pooler.test.svc")
     path = folder / f".s.PGSQL.{port}"
 
@@ -95,11 +98,13 @@ async def pooler_pod(server, route=None, **settings):
 @contextlib.asynccontextmanager
 async def writing(*clients):
     """Insert numbers until the block ends. Any error of a client fails the test."""
-    load, numbers = SimpleNamespace(acknowledged=[], longest=0.0, is_running=True), itertools.count()
+    load = SimpleNamespace(acknowledged=[], longest=0.0, is_running=True)
+    numbers = itertools.count()
 
     async def write(client):
         while load.is_running:
-            number, began = next(numbers), time.monotonic()
+            number = next(numbers)
+            began = time.monotonic()
             async with client.transaction():
                 await client.execute("INSERT INTO writes (number) VALUES ($1)", number)
             load.acknowledged.append(number)

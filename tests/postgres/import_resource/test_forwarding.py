@@ -20,8 +20,10 @@ from tests.postgres.pgbox import eventually
 
 pytestmark = pytest.mark.timeout(120)
 
-PASSWORD, DATABASE = "a 'b\" \\c@;#é", "old shop's"
-CLOSE, OPEN = "ALTER DATABASE app SET matriarch.import_closed = on", "ALTER DATABASE app RESET ALL"
+PASSWORD = "a 'b\" \\c@;#é"
+DATABASE = "old shop's"
+CLOSE = "ALTER DATABASE app SET matriarch.import_closed = on"
+OPEN = "ALTER DATABASE app RESET ALL"
 WHERE = "SELECT current_user || '@' || current_database()"
 
 
@@ -50,7 +52,8 @@ async def router_for(target, tmp_path):
 async def test_clients_switch_sides_without_an_error(source, target, route, router_for):
     async with pooler_pod(target) as first, pooler_pod(target, route, reset=True) as second:
         clients = [await pod.connect() for pod in (first, second) * 2]
-        probes, other = [await first.connect(), await second.connect()], await first.connect(database="postgres")
+        probes = [await first.connect(), await second.connect()]
+        other = await first.connect(database="postgres")
         router = router_for(first, second)
         async with writing(*clients) as load:
             with pytest.raises(Unavailable, match="route"):
@@ -91,7 +94,8 @@ async def test_a_pooler_follows_the_live_side_without_the_worker(target, route, 
 async def test_a_switch_that_would_fail_clients_is_refused(source, target, route, router_for, monkeypatch):
     monkeypatch.setattr(poolers, "SHORT_ATTEMPTS", 0)
     async with pooler_pod(target, route) as pod:
-        router, client = router_for(pod), await pod.connect()
+        router = router_for(pod)
+        client = await pod.connect()
         async with client.transaction():
             with pytest.raises(Refused) as refused:
                 await router.pause()

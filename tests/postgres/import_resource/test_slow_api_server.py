@@ -21,7 +21,8 @@ ROUTE = Route("app", "postgresql://app@db.invalid/shop", "", "app")
 @pytest.fixture
 async def requested(tmp_path, monkeypatch):
     """The paths that the slow server has received."""
-    paths, route = [], base64.b64encode(json.dumps(to_document(ROUTE)).encode()).decode()
+    paths = []
+    route = base64.b64encode(json.dumps(to_document(ROUTE)).encode()).decode()
 
     async def respond(request):
         paths.append(request.path)

@@ -21,7 +21,8 @@ async def test_a_primary_and_its_replica_export_what_happens(box, primary, start
     replica = await box.standby(2, primary, standby_names="", preload=primary.settings.preload)
     client = await connect(primary)
     await client.execute('CREATE TABLE "odd ""name\\" AS SELECT generate_series(1, 1000) n')
-    monitor, replica_monitor = start_monitor(primary), start_monitor(replica)
+    monitor = start_monitor(primary)
+    replica_monitor = start_monitor(replica)
     await monitor.scrape(lambda scrape: scrape.values("pg_stat_user_tables_seq_scan", relname='odd "name\\'))
 
     for _ in range(3):

@@ -23,7 +23,8 @@ def client_context(trusted: Path, identity: Path | None = None) -> ssl.SSLContex
 
 
 async def test_only_the_token_gives_query_text(primary, start_monitor):
-    monitor, tls = start_monitor(primary), client_context(primary.paths.secret)
+    monitor = start_monitor(primary)
+    tls = client_context(primary.paths.secret)
     await primary.sql("SELECT pg_sleep(0.2) AS a_private_name")
     assert (await monitor.get("/v1/report", tls=tls, headers={TOKEN_HEADER: ""}))[0] == 401
     (primary.paths.run / "token").write_text("right\n")

@@ -193,6 +193,8 @@ def test_defaults_give_the_same_values_as_in_sqlite(databases):
     assert databases.move("--create-schema")["notices"] == []
     insert = "INSERT INTO t DEFAULT VALUES RETURNING *"
 
-    (before,), (ours,), (after,) = databases.sqlite(insert), databases.postgres(insert), databases.sqlite(insert)
+    (before,) = databases.sqlite(insert)
+    (ours,) = databases.postgres(insert)
+    (after,) = databases.sqlite(insert)
 
     assert all(low <= value <= high for low, value, high in zip(before, ours, after, strict=True))

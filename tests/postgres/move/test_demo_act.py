@@ -9,7 +9,8 @@ from dev.demo.laptop import Laptop
 
 def test_codepal_is_created_backed_up_and_moved(databases, tmp_path, monkeypatch):
     monkeypatch.setenv("PYTHONPATH", str(Path(matriarch.__file__).parents[1]))
-    laptop, scale = Laptop(tmp_path), data.Scale(0.01)
+    laptop = Laptop(tmp_path)
+    scale = data.Scale(0.01)
 
     laptop.create_database(scale)
     backup_name = laptop.back_up().splitlines()[-1]

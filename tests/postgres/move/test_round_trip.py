@@ -26,7 +26,8 @@ from matriarch.sql.server import Server
 
 pytestmark = pytest.mark.core
 
-EPOCH, MICROSECOND = datetime(1970, 1, 1, tzinfo=UTC), timedelta(microseconds=1)
+EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
+MICROSECOND = timedelta(microseconds=1)
 NEPAL = timezone(timedelta(hours=5, minutes=45))
 TEXTS = st.text(st.characters(codec="utf-8", min_codepoint=1), max_size=30) | st.text('NUL{}, \\"\t\n🐘', max_size=30)
 DECIMALS = st.integers(0, 4).flatmap(lambda places: st.decimals(-9999, 9999, places=places))
@@ -115,7 +116,8 @@ ROWS = st.tuples(*(st.tuples(case.values, st.sampled_from(case.encodings)) for c
 
 async def move(databases, rounding):
     units = {f"t.{name}": case.unit for name, (case, _) in COLUMNS.items() if case.unit}
-    options, findings = Options(units=units, rounding=frozenset(rounding)), Findings()
+    options = Options(units=units, rounding=frozenset(rounding))
+    findings = Findings()
     with open_source(databases.path) as source:
         result = await move_database(source, Server.from_url(databases.url), options, findings, ProgressTracker())
     return result.outcome, findings

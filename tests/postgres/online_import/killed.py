@@ -11,7 +11,8 @@ if __name__ == "__main__":
     path, _, count = sys.argv.pop(1).partition("#")  # `#2` selects the second call.
     module_name, name = path.split(".")
     module = importlib.import_module(f"matriarch.online_import.{module_name}")
-    original, calls = getattr(module, name), []
+    original = getattr(module, name)
+    calls = []
 
     async def call_and_die(*arguments, **keywords):
         calls.append(await original(*arguments, **keywords))

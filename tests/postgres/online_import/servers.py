@@ -170,7 +170,8 @@ class Pair:
     target: Database
 
     def importer(self, router: Router | None = None, **options: Any) -> Importer:
-        source, target = Server.from_url(self.source.url()), Server.from_url(self.target.url())
+        source = Server.from_url(self.source.url())
+        target = Server.from_url(self.target.url())
         return Importer(source, target, Options(**{"timeout": 20, **options}), router=router, confirm=lambda _: None)
 
     async def command(self, *arguments: str, code: int = 0, kill_after: str = "") -> str:

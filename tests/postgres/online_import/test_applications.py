@@ -9,7 +9,8 @@ from tests.postgres.online_import.servers import LEDGER, Load
 
 async def test_wagtail_from_a_hosted_postgresql_13(server, new_pair, tmp_path):
     pair = new_pair(server(13), server(18))
-    site, importer = Wagtail(pair.source.url(), tmp_path, FOR_POSTGRESQL_13).create(articles=4), pair.importer()
+    site = Wagtail(pair.source.url(), tmp_path, FOR_POSTGRESQL_13).create(articles=4)
+    importer = pair.importer()
     report = await importer.check()
     assert not report.obstacles
     assert not report.rollback_available
@@ -29,7 +30,8 @@ async def test_wagtail_from_a_hosted_postgresql_13(server, new_pair, tmp_path):
 
 async def test_prisma_from_17_to_18_and_back(pair):
     await pair.source.execute("DROP TABLE ledger")  # Prisma migrates only an empty database.
-    shop, importer = PrismaShop(pair.source.url()).create(), pair.importer()
+    shop = PrismaShop(pair.source.url()).create()
+    importer = pair.importer()
     upgraded = shop.at(pair.target.url("admin"))
     await pair.source.execute(LEDGER)
     async with Load(pair).running() as load:

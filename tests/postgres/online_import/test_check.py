@@ -96,7 +96,8 @@ async def test_consent_and_cancel(pair):
 
 
 async def test_wrong_urls_and_wrong_order(pair, new_pair):
-    source, target = pair.source, pair.target
+    source = pair.source
+    target = pair.target
     assert await refusal(Pair(source, replace(source, login="postgres")).importer().start()) == "BadSpec"
     assert [f.reason for f in (await Pair(target, source).importer().check()).obstacles] == ["VersionUnsupported"]
     assert await refusal(pair.importer().cutover()) == WRONG_PHASE

@@ -16,7 +16,8 @@ SIGN_UP = """WITH u AS (INSERT INTO auth.users DEFAULT VALUES RETURNING id), s A
 
 async def test_a_hosted_database_arrives_with_the_proposed_options(server, new_pair):
     pair = new_pair(server(16), server(18))
-    source, target = pair.source, pair.target
+    source = pair.source
+    target = pair.target
     await source.execute(PROVIDER + SIGN_UP, "postgres")
     before = source.dump("--schema-only")
     report = await pair.importer().check()

@@ -20,7 +20,8 @@ async def problems(pair):
 
 
 async def test_what_the_source_withdraws_is_withdrawn_on_the_target(pair):
-    source, target = pair.source, pair.target
+    source = pair.source
+    target = pair.target
     source.login = "postgres"
     roles = [
         f"CREATE ROLE {name} LOGIN PASSWORD 'first' IN ROLE pg_monitor" for name in ("rotated", "chosen", "dropped")
@@ -48,7 +49,8 @@ async def test_what_the_source_withdraws_is_withdrawn_on_the_target(pair):
 
 async def test_access_that_only_the_targets_existing_roles_keep_is_named(pair):
     """An earlier attempt or `pg_dumpall --roles-only` leaves such roles, and the import does not alter them."""
-    source, withdrawn = pair.source, ["disabled", "deleted", "demoted"]
+    source = pair.source
+    withdrawn = ["disabled", "deleted", "demoted"]
     logins = [*withdrawn, "unchanged"]
     create = [f"CREATE USER {name} PASSWORD 'first' IN ROLE analysts" for name in logins]
     for side in (source, pair.target):
@@ -122,10 +124,12 @@ async def test_reopening_by_hand_issues_no_id_twice(pair, login):
 
 
 async def test_a_restored_copy_of_the_closed_side_is_reported_and_can_be_reopened(pair, server, tmp_path):
-    write, target = "INSERT INTO ledger (token) VALUES (1)", pair.target.server
+    write = "INSERT INTO ledger (token) VALUES (1)"
+    target = pair.target.server
     await pair.source.execute(write)
     await pair.importer().start()
-    store, tracker = local(tmp_path), ProgressTracker()
+    store = local(tmp_path)
+    tracker = ProgressTracker()
     copy = Database(server(18, "cluster_name = restored"), pair.target.name, "postgres")
     await asyncio.to_thread(make_backup, store, target, servers=[target.server()], task={"databases": (copy.name,)})
     await asyncio.to_thread(do_restore, store, copy.server, tracker=tracker, amcheck=False)

@@ -7,7 +7,8 @@ from tests.postgres.databases.tenants import AS_ANN, LAYOUTS, secured
 
 
 async def test_audit_trail_and_policies_keep_working(pair):
-    source, target = pair.source, pair.target
+    source = pair.source
+    target = pair.target
     source.login = "postgres"
     spec = {"owner": "admin", "audit": {"tables": ["notes"], "redact": ["tenant"]}, **secured()}
     await source.execute(LAYOUTS["partitioned"])

@@ -16,7 +16,9 @@ SETTINGS = (
 @pytest.mark.parametrize(("major", "logins"), [(17, ("admin", "admin")), (13, ("postgres", "postgres"))])
 async def test_there_and_back(server, new_pair, major, logins):
     pair = new_pair(server(major), server(18), logins)
-    source, target, importer = pair.source, pair.target, pair.importer()
+    source = pair.source
+    target = pair.target
+    importer = pair.importer()
     await source.execute(VARIED + "".join(f"ALTER DATABASE {source.name} SET {each};" for each in SETTINGS))
     schema = source.dump("--schema-only", "--create")
     async with Load(pair).running() as load:

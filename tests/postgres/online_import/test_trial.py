@@ -52,7 +52,8 @@ async def test_a_failed_start_shows_in_the_status(pair):
 
 
 async def test_only_the_databases_roles_arrive_and_differences_are_named(pair):
-    source, target = pair.source, pair.target
+    source = pair.source
+    target = pair.target
     source.server.sql("SET log_statement = none", f"CREATE ROLE blog LOGIN PASSWORD '{PASSWORD}'")
     source.server.sql("CREATE ROLE clerks", "CREATE ROLE clerk LOGIN IN ROLE clerks, pg_signal_backend")
     target.server.sql("CREATE ROLE clerk LOGIN IN ROLE pg_write_all_data")

@@ -52,7 +52,8 @@ async def test_replacing_a_unique_index_keeps_the_table_writable(server, new_pai
 
 @pytest.mark.parametrize("login", ["admin", "postgres"])
 async def test_dropping_a_primary_key(pair, login):
-    pair.source.login, drop = login, "ALTER TABLE ledger DROP CONSTRAINT ledger_pkey"
+    pair.source.login = login
+    drop = "ALTER TABLE ledger DROP CONSTRAINT ledger_pkey"
     warning = (await findings(pair, "warning")).get("UnwatchedKeys")
     assert (warning in (await pair.importer().start()).warnings) == (login == "admin")
     await pair.source.execute(drop)

@@ -134,8 +134,10 @@ def run_job(image: rootfs.Rootfs, module: str, spec: JobSpec, folder: Path) -> R
 
 
 def test_the_image_drills_and_recovers_backups_of_17(image: rootfs.Rootfs, source: Postgres, tmp_path: Path) -> None:
-    store, inside = local(tmp_path / "store"), StoreSpec(local=LocalStore(path="/tmp/job/store"))
-    physical, logical = physical_backup(store, source), make_backup(store, source)
+    store = local(tmp_path / "store")
+    inside = StoreSpec(local=LocalStore(path="/tmp/job/store"))
+    physical = physical_backup(store, source)
+    logical = make_backup(store, source)
     for name in ("drill", "volume"):
         (tmp_path / name).mkdir()
     for backup in (physical, logical):
@@ -167,7 +169,8 @@ def test_a_backup_of_another_timescaledb_is_refused_and_not_called_damaged(
         server.stop()
         return server.start()
 
-    store, old = local(tmp_path), preload(Postgres(short_folder / "timescaledb").create())
+    store = local(tmp_path)
+    old = preload(Postgres(short_folder / "timescaledb").create())
     try:
         old.sql("CREATE DATABASE app")
         hypertable = "SELECT create_hypertable('t', by_range('n', 10))"
@@ -183,7 +186,8 @@ def test_a_backup_of_another_timescaledb_is_refused_and_not_called_damaged(
 
 def test_the_main_extension_tests_pass_on_18(image: rootfs.Rootfs) -> None:
     """Their version is fixed when they are imported, so they need a process of their own."""
-    every, databases = "tests/postgres/backup/extensions/test_every_extension.py", "tests/postgres/databases"
+    every = "tests/postgres/backup/extensions/test_every_extension.py"
+    databases = "tests/postgres/databases"
     tests = (
         f"{every}::test_every_extension_in_the_image_has_data",
         f"{every}::test_logical_restore[plain]",
@@ -212,7 +216,8 @@ def test_the_new_kinds_of_columns_and_constraints_survive_a_logical_backup(
         "ANALYZE",
         database="shop",
     )
-    store, before = local(tmp_path), postgres_18.dump("shop")
+    store = local(tmp_path)
+    before = postgres_18.dump("shop")
     make_backup(store, postgres_18, servers=[postgres_18.server()], task={"form": form})
     postgres_18.sql("DROP DATABASE shop")
     do_restore(store, postgres_18)
@@ -229,7 +234,8 @@ def test_a_copy_starts_with_more_replication_origins_than_the_default(postgres_1
         "SELECT pg_replication_origin_advance('o' || g, '1/0') FROM generate_series(1, 12) g",
     )
     settings.write_text(before)
-    store, copy = local(tmp_path), postgres_18.folder.with_name("copy")
+    store = local(tmp_path)
+    copy = postgres_18.folder.with_name("copy")
     physical_backup(store, postgres_18)
     copy.mkdir()
     physical_restore(store, copy / "data", alone=True)

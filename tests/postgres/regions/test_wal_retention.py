@@ -73,7 +73,8 @@ async def test_a_replica_cluster_catches_up_after_failovers_at_both_sites(
     sites: tuple[Site, Site], box: Box, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     home, away = sites
-    home_standby, away_standby = await add_instance(home, box, 3), await add_instance(away, box, 4)
+    home_standby = await add_instance(home, box, 3)
+    away_standby = await add_instance(away, box, 4)
     await slots_become(home_standby, {SLOT: False})
     assert await home_standby.member.value("SHOW wal_keep_size") == "50MB"
     data = away_standby.instance.me

@@ -34,7 +34,8 @@ async def run_canary(server):
 
 @pytest.mark.timeout(IDLE_SECONDS + 300)
 async def test_only_writes_close_segments(tools, far, monkeypatch):
-    home, away = far.home, far.away
+    home = far.home
+    away = far.away
     monkeypatch.setattr(source_follower, "ARCHIVE_IDLE_LIMIT", 70 * SECOND)
     command = f"{CLIENT} --socket {home.member.paths.run}/archive.sock push %p %f"
     monkeypatch.setitem(settings._ARCHIVE["on"], "archive_command", command)

@@ -122,7 +122,8 @@ async def test_a_primary_that_starts_as_a_standby_by_an_old_copy_leads_again(sit
     home, away = sites
     before = await moved(home, away)
     await away.member.sql("INSERT INTO t VALUES (1)")
-    timeline, epoch = away.api.state.timeline, away.api.state.epoch
+    timeline = away.api.state.timeline
+    epoch = away.api.state.epoch
     await started_by(before, away)
     await eventually(lambda: away.instance.server_role == "standby", "it runs as a standby", within=30)
     away.api.away = False

@@ -23,7 +23,8 @@ pytestmark = [pytest.mark.timeout(400), pytest.mark.usefixtures("tools")]
 
 
 async def test_from_the_archive_alone_to_a_forced_promotion(far: Far) -> None:
-    home, away = far.home, far.away
+    home = far.home
+    away = far.away
     await far.writes(1)
     await far.back_up()
     await far.writes(2)
@@ -66,7 +67,8 @@ async def test_from_the_archive_alone_to_a_forced_promotion(far: Far) -> None:
 
 async def test_a_token_is_fulfilled_through_the_archive(far: Far) -> None:
     """The record of the clean stop is in a segment that will never be full."""
-    home, away = far.home, far.away
+    home = far.home
+    away = far.away
     await far.writes(1)
     await far.back_up()
     alone(away)
@@ -85,7 +87,8 @@ async def test_a_token_is_fulfilled_through_the_archive(far: Far) -> None:
 
 async def test_the_archive_bridges_a_broken_line(far: Far) -> None:
     """Longer than the source keeps its WAL for anybody."""
-    home, away = far.home, far.away
+    home = far.home
+    away = far.away
     await away.start()
     await away.follows()
     host = away.replica.host

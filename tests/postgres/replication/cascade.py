@@ -55,7 +55,9 @@ async def sites(box: Box, monkeypatch: pytest.MonkeyPatch, request: pytest.Fixtu
     monkeypatch.setattr(relay, "PATIENCE", 2 * relay.SECOND)
     monkeypatch.setattr(takeover, "SILENCE", takeover.SECOND)
     monkeypatch.setattr(Environment, "hostname", lambda _, instance: instance)  # as in the certificates here
-    real, upstream, places = settings.server_settings, follow.Follower.upstream, ReplicaAddresses
+    real = settings.server_settings
+    upstream = follow.Follower.upstream
+    places = ReplicaAddresses
 
     def from_here(addresses: dict[str, str]) -> ReplicaAddresses:
         return places(dict.fromkeys(addresses, "127.0.0.1"))  # from where all connect on one machine

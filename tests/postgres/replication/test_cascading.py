@@ -28,7 +28,8 @@ pytestmark = pytest.mark.timeout(240)
 
 async def copies_a_slot(primary: Site, replica: Site) -> None:
     """Makes a logical slot that survives failovers, and waits until `replica` has its copy."""
-    one, other = primary.member, replica.member
+    one = primary.member
+    other = replica.member
     await one.value("SELECT pg_create_logical_replication_slot('cdc', 'test_decoding', false, false, true)")
 
     async def copied() -> bool:
@@ -131,7 +132,8 @@ async def test_what_the_new_primary_lacks_goes_from_relay_and_replica(sites: lis
         await write(one, 5)
         await three.counts(15)
         await one.crash()
-        winner, position = less.instance.me, await less.instance.position()
+        winner = less.instance.me
+        position = await less.instance.position()
         assert winner is not None
         await less.instance.leases.change(
             lambda s: lease_changes.force_takeover(s, winner, s.epoch + 1, position, new_nonce())

@@ -239,7 +239,8 @@ async def test_the_list_is_refused_in_time_when_nobody_shows_it(box: Box) -> Non
 
 async def test_a_subscriber_may_be_slow_and_a_standby_may_not(box: Box) -> None:
     one = await box.primary()
-    two, other = await box.standby(2, one), await box.primary(3)
+    two = await box.standby(2, one)
+    other = await box.primary(3)
     for member in (one, other):
         await member.sql("CREATE TABLE t (i int PRIMARY KEY, filling text)")
     await one.sql("CREATE ROLE cdc LOGIN REPLICATION PASSWORD 'x'")

@@ -216,7 +216,8 @@ async def test_a_failover_cuts_off_who_waits_and_holds_the_rest(
 ) -> None:
     """The old primary is frozen: nothing closes its connections but the pooler."""
     one, two = pair
-    busy, idle = await pooler.connect(), await pooler.connect()
+    busy = await pooler.connect()
+    idle = await pooler.connect()
     assert await idle.fetchval("SELECT 1") == 1
     sleeping = asyncio.create_task(busy.execute("SELECT pg_sleep(60)"))
     await eventually(lambda: _active(one), "it sleeps")

@@ -22,9 +22,11 @@ pytestmark = pytest.mark.timeout(240)
 async def test_a_hold_ends_when_the_new_primary_logs_in_slowly(
     pair: tuple[Member, Member], service: Service, pooler: Pooler
 ) -> None:
-    client, (old, new) = await pooler.connect(), pair
+    client = await pooler.connect()
+    old, new = pair
     await new.server.promotion.promote(2)
-    service.target, service.delay = new, 3.0
+    service.target = new
+    service.delay = 3.0
     old.kill()
     await eventually(lambda: pooler.gate.held, "the hold")
     assert await client.fetchval("SELECT current_setting('cluster_name')", timeout=20) == "orders-2"

@@ -39,7 +39,9 @@ async def pair(box):
 
 async def admits(port, version, *, ciphers="DEFAULT", curve=None):
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    context.check_hostname, context.verify_mode, context.maximum_version = False, ssl.CERT_NONE, version
+    context.check_hostname = False
+    context.verify_mode = ssl.CERT_NONE
+    context.maximum_version = version
     context.set_ciphers(ciphers)
     if curve:
         context.set_ecdh_curve(curve)
@@ -60,7 +62,8 @@ async def test_strict_tls_admits_our_connections_and_no_weaker_client(box, pair,
         assert await session.fetchval("SELECT version FROM pg_stat_ssl WHERE pid = pg_backend_pid()") == "TLSv1.3"
     assert primary.psql("-c", "SELECT current_user", connection=job.libpq("postgres")[0]) == "matriarch_backup"
 
-    old, new = ssl.TLSVersion.TLSv1_2, ssl.TLSVersion.TLSv1_3
+    old = ssl.TLSVersion.TLSv1_2
+    new = ssl.TLSVersion.TLSv1_3
     for minimum in ("TLSv1.3", "TLSv1.2"):
         parameters = {**primary.settings.parameters, "ssl_min_protocol_version": minimum}
         await primary.server.lifecycle.configure(replace(primary.settings, parameters=parameters))
@@ -90,7 +93,8 @@ async def test_pgbouncer_reloads_and_starts_with_every_setting(box, pooler, serv
     def first_valid(*values):
         return {name: next(v for v in values if setting_problem(name, v) is None) for name in SETTABLE}
 
-    client, defaults = await pooler.connect(), await reload({})
+    client = await pooler.connect()
+    defaults = await reload({})
     assert {name for name in SETTABLE if defaults[name]["changeable"] == "no"} == set(READ_AT_START)
     with pytest.raises(asyncpg.PostgresError):
         await pooler.connect(server_settings={"jit": "off"})

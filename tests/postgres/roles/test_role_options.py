@@ -68,14 +68,16 @@ def apply(database, name, login, spec):
     role = DatabaseRole.model_validate(manifest("DatabaseRole", {"name": name, **spec}) | status)
     assert spec_problem(role, CLUSTER) is None
     desired = desired_role(role, CLUSTER, Credentials(login, "secret", b"s" * 16) if login else None)
-    first, second = Outcome(), Outcome()
+    first = Outcome()
+    second = Outcome()
     for outcome in (first, second):
         in_loop(apply_roles(lambda dbname: database.connect(dbname, "postgres"), "app", [desired], {name: outcome}))
     assert (first.failure, first.missing, second.changes) == (None, [], [])
 
 
 async def permitted_actions(database, login):
-    session, permitted = await asyncpg.connect(database.server.url("app", login)), set()
+    session = await asyncpg.connect(database.server.url("app", login))
+    permitted = set()
     try:
         for action, statements in ACTIONS.items():
             with contextlib.suppress(asyncpg.InsufficientPrivilegeError):

@@ -70,12 +70,14 @@ class Pipeline:
     """Does the controller's part for the table `items`."""
 
     def __init__(self, server: Member, engine: OpenSearch) -> None:
-        self.server, self.engine = server, engine
+        self.server = server
+        self.engine = engine
         self.index = f"items-{uuid.uuid4().hex[:8]}"
         self.source = Source("test/items", "app", "public", "items")
         self.definition: dict[str, Any] = {}
         self.url = engine.endpoint
-        self.folder, self.log = server.box.root / "worker", server.box.root / "worker.log"
+        self.folder = server.box.root / "worker"
+        self.log = server.box.root / "worker.log"
         self.workers: list[WorkerProcess] = []
 
     @property
@@ -159,7 +161,8 @@ class Pipeline:
     async def write(self, rows: int, per_second: int, stop: asyncio.Event) -> float:
         """Change rows in transactions of about 50 until `stop`, and return the acknowledged changes per second."""
         loop = asyncio.get_running_loop()
-        changes, started = 0, loop.time()
+        changes = 0
+        started = loop.time()
         while not stop.is_set():
             with suppress(OSError, asyncpg.PostgresError, asyncpg.InterfaceError):
                 connection = await self.server.connect()

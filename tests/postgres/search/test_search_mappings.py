@@ -61,7 +61,8 @@ async def test_the_users_mappings_and_templates_win(pipeline):
 
 
 async def test_a_released_index_with_lossy_mappings_is_reported_and_can_be_rebuilt(pipeline):
-    engine, path = pipeline.engine, f"/{pipeline.index}"
+    engine = pipeline.engine
+    path = f"/{pipeline.index}"
     old = {"id": 1, "price": 10, "note": "2024-05-01", "data": {"private": 1}}
     engine.request("PUT", path, {"mappings": {"_meta": {"matriarch": {"owner": "test/items", "session": 5}}}})
     engine.request("PUT", f"{path}/_doc/1", old)
@@ -87,7 +88,9 @@ async def test_a_released_index_with_lossy_mappings_is_reported_and_can_be_rebui
 async def test_an_error_in_the_index_deletes_no_document(pipeline):
     await pipeline.execute(ITEMS.format(rows=3))
     await pipeline.start()
-    engine, path, worker = pipeline.engine, f"/{pipeline.index}", pipeline.worker
+    engine = pipeline.engine
+    path = f"/{pipeline.index}"
+    worker = pipeline.worker
     for endpoint, setting, broken, repaired, change in (
         ("_settings", "index.default_pipeline", "absent", None, "UPDATE items SET n = 1"),
         ("_mapping", "dynamic", "strict", True, "ALTER TABLE items ADD a int DEFAULT 1"),
@@ -124,7 +127,8 @@ async def test_unusual_json_does_not_stop_other_rows(pipeline):
     """)
 
     def is_accounted_for():
-        documents, report = pipeline.engine.documents(pipeline.index), pipeline.worker.report()
+        documents = pipeline.engine.documents(pipeline.index)
+        report = pipeline.worker.report()
         assert not report.stalled, report.message
         return "100" in documents and len(documents) + report.rejected == 21
 

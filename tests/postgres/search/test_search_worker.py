@@ -180,7 +180,8 @@ async def test_a_lost_slot_or_index_causes_a_copy_that_also_removes_documents(pi
 async def test_a_second_worker_waits_and_takes_over_from_a_frozen_one(pipeline):
     await pipeline.execute(ITEMS.format(rows=500))
     await pipeline.start()
-    stop, first = asyncio.Event(), pipeline.worker
+    stop = asyncio.Event()
+    first = pipeline.worker
     writing = asyncio.create_task(pipeline.write(500, 500, stop))
     await pipeline.start_worker().reaches("SlotInUse")
     first.process.send_signal(signal.SIGSTOP)
@@ -198,7 +199,8 @@ async def test_a_second_worker_waits_and_takes_over_from_a_frozen_one(pipeline):
 async def test_only_its_own_index_is_used_or_deleted(pipeline):
     await pipeline.execute(ITEMS.format(rows=5))
     await pipeline.as_operator(publication.install, "1")
-    engine, path = pipeline.engine, f"/{pipeline.index}"
+    engine = pipeline.engine
+    path = f"/{pipeline.index}"
     pipeline.definition = {"mappings": {"properties": {"title": {"type": "txet"}}}}
     await pipeline.start_worker().reaches("TargetRefused")
     assert "txet" in pipeline.worker.report().message
@@ -215,7 +217,8 @@ async def test_only_its_own_index_is_used_or_deleted(pipeline):
     await pipeline.start()
     await pipeline.converges()
     pipeline.worker.kill()
-    own, pipeline.source = pipeline.source, replace(pipeline.source, resource="test/other")
+    own = pipeline.source
+    pipeline.source = replace(pipeline.source, resource="test/other")
     await pipeline.start_worker().reaches("IndexTaken")
     pipeline.worker.kill()
     pipeline.source = own
@@ -239,11 +242,14 @@ async def test_tls_credentials_and_back_pressure(pipeline):
         if request.path.endswith("_bulk") and busy % 4 == 2:
             count = body.count(b"external_gte")
             return web.json_response({"items": [{"index": {"status": 429, "error": {"type": "rejected"}}}] * count})
-        url, headers = pipeline.engine.endpoint + request.path_qs, {"Content-Type": request.content_type}
+        url = pipeline.engine.endpoint + request.path_qs
+        headers = {"Content-Type": request.content_type}
         async with aiohttp.request(request.method, url, data=body or None, headers=headers) as response:
             return web.Response(status=response.status, body=await response.read())
 
-    folder, port, tls = pipeline.folder, free_port("127.0.0.1"), ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    folder = pipeline.folder
+    port = free_port("127.0.0.1")
+    tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     pipeline.server.box.ca.issue("proxy", folder / "proxy")
     tls.load_cert_chain(folder / "proxy/tls.crt", folder / "proxy/tls.key")
     runner = web.ServerRunner(web.Server(forward))

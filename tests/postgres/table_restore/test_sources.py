@@ -58,7 +58,8 @@ def test_every_table_of_a_backup_arrives_in_an_empty_database(
 
 def test_an_owner_restores_a_truncated_table_from_its_own_backup(target: Postgres, tmp_path: Path) -> None:
     target.sql("CREATE ROLE app LOGIN", "CREATE DATABASE shop OWNER app", "CREATE ROLE reader")
-    sql, url = partial(target.sql, database="shop", user="app"), target.url("shop", "app")
+    sql = partial(target.sql, database="shop", user="app")
+    url = target.url("shop", "app")
     sql('CREATE TABLE "User" AS SELECT generate_series(1, 300000) AS id', 'GRANT SELECT ON "User" TO reader')
     matriarch("backup", "--url", url, "--store", tmp_path, "--unencrypted")
     sql('TRUNCATE "User"')
@@ -70,7 +71,8 @@ def test_an_owner_restores_a_truncated_table_from_its_own_backup(target: Postgre
 
 def test_a_backup_that_does_not_load_shows_no_row_value(target: Postgres, tmp_path: Path) -> None:
     target.sql("CREATE DATABASE shop")
-    function, url = "CREATE OR REPLACE FUNCTION f(text) RETURNS int RETURN ", target.url("shop")
+    function = "CREATE OR REPLACE FUNCTION f(text) RETURNS int RETURN "
+    url = target.url("shop")
     table = ("CREATE TABLE t (a text CHECK (f(a) > 0))", "INSERT INTO t VALUES ('swordfish')")
     target.sql(f"{function} 1", *table, f"{function} $1::int", database="shop")
     matriarch("backup", "--url", url, "--store", tmp_path, "--unencrypted")

@@ -26,7 +26,8 @@ class Site:
     """The role `app` owns the database `app`, and runs all statements unless another user is given."""
 
     def __init__(self, folder: Path, *settings: str) -> None:
-        self.folder, self.store = folder, folder / "store"
+        self.folder = folder
+        self.store = folder / "store"
         self.store.mkdir(parents=True)
         self.spec = StoreSpec(local=LocalStore(path=str(self.store)))
         self.postgres = Postgres(folder / "p").create()

@@ -100,7 +100,8 @@ def test_long_ids_long_records_gaps_and_another_clusters_store(place, shared_sit
 
 
 def test_unrelated_tables_are_restored_only_if_replay_needs_them(place, monkeypatch):
-    original, restored = restore.restore, []
+    original = restore.restore
+    restored = []
 
     def observe(request):
         original(request)

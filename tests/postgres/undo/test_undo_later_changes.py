@@ -32,7 +32,8 @@ def test_a_row_that_took_over_a_key_is_left_alone(site):
 def test_an_undo_that_skipped_everything_succeeds_after_the_later_mistake_is_undone(site):
     site.create(LINES)
     before = site.rows()
-    first, second = site.commit("UPDATE lines SET price = 0"), site.commit("SAVEPOINT s; DELETE FROM lines")
+    first = site.commit("UPDATE lines SET price = 0")
+    second = site.commit("SAVEPOINT s; DELETE FROM lines")
     assert [site.undo(xid, skip_conflicts=True).reverted for xid in (first, second, first)] == [0, 5, 5]
     assert site.rows() == before
 

@@ -149,7 +149,8 @@ def test_the_owner_of_a_linked_table_can_read_only_the_keys(site, monkeypatch):
     site.create("CREATE TABLE notes (id int PRIMARY KEY, vault int REFERENCES vault); INSERT INTO notes VALUES (1, 71)")
     xid = site.commit("DELETE FROM notes; DELETE FROM vault WHERE id = 71; UPDATE vault SET id = 73", user="postgres")
     site.commit("INSERT INTO notes VALUES (2, 73)")
-    write, readable = transaction._write, []
+    write = transaction._write
+    readable = []
 
     async def read_then_write(session, table):
         query = """SELECT table_to_xml(oid, false, true, '')::text FROM pg_class WHERE relkind IN ('r', 'v')
@@ -166,7 +167,8 @@ def test_the_owner_of_a_linked_table_can_read_only_the_keys(site, monkeypatch):
 def test_a_write_that_waits_for_a_reinserted_row_is_kept(site, monkeypatch):
     site.create("CREATE TABLE t (id int PRIMARY KEY, n int UNIQUE, note text); INSERT INTO t VALUES (1, 1), (2, 2)")
     xid = site.commit("UPDATE t SET n = -n; UPDATE t SET n = 3 + n")
-    write, waiting = transaction._write, "SELECT 1 FROM pg_locks WHERE NOT granted"
+    write = transaction._write
+    waiting = "SELECT 1 FROM pg_locks WHERE NOT granted"
 
     async def write_while_a_client_waits(session, table):
         pool.submit(site.commit, "UPDATE t SET note = 'later'")
@@ -218,7 +220,8 @@ def test_a_held_lock_stops_an_undo_but_not_a_preview(site, monkeypatch):
 
 def test_a_connection_that_is_lost_before_and_after_the_commit(site, monkeypatch):
     site.create(FAMILY)
-    before, xid = site.rows(), site.commit("DELETE FROM parents")
+    before = site.rows()
+    xid = site.commit("DELETE FROM parents")
     arrives = [False, True]
 
     async def execute(session, query, *arguments, **options):

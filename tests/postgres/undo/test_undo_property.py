@@ -32,7 +32,8 @@ def random_transaction(random, ids, length):
     """Each statement is a subtransaction, which is rolled back if it violates a constraint."""
     statements = []
     for _ in range(length):
-        table, (row, code, parent) = random.choice(("users", "posts")), random.choices(range(1, 80), k=3)
+        table = random.choice(("users", "posts"))
+        row, code, parent = random.choices(range(1, 80), k=3)
         value = f"{random.choice('ab')} = {random.choice(('NULL', 0, 1, 2))}"
         statement = random.choice((
             f"UPDATE {table} SET {value} WHERE id BETWEEN {row} AND {row + 4}",
@@ -69,7 +70,8 @@ def is_consistent(state):
 
 @pytest.mark.parametrize("seed", range(int(os.environ.get("UNDO_SEEDS", "5"))))
 def test_the_result_equals_a_history_without_the_mistake(site, seed):
-    random, ids = Random(seed), count(61)
+    random = Random(seed)
+    ids = count(61)
     site.create(f"{SCHEMA}; CREATE SCHEMA twin; SET search_path = twin; {SCHEMA}")
     with site.client() as execute:
 
@@ -96,7 +98,8 @@ def test_the_result_equals_a_history_without_the_mistake(site, seed):
         touched = run_in_both(10 * (seed % 5))
         live = state()
         result = site.undo(xid, skip_conflicts=True)
-        undone, twin = state(), state("twin")
+        undone = state()
+        twin = state("twin")
 
     reported = {(table, int(key)): kind for table, key, kind in map(str.split, site.conflicts())}
     assert len(reported) == result.conflicting_rows

@@ -125,7 +125,8 @@ def make_and_list(source, mistake: Mistake):
     """Return the entries of the list that show the mistake."""
     source.create_database()
     source.sql(SCHEMA + DATA)
-    archive, since = back_up_files(source), datetime.now(UTC)
+    archive = back_up_files(source)
+    since = datetime.now(UTC)
     source.sql(f"{VISITS} {mistake.sql}; {mistake.later}")
     if mistake.has_newer_backup:
         back_up_files(source)

@@ -18,7 +18,8 @@ ITEMS = """
     CREATE TABLE part (id int PRIMARY KEY, item int REFERENCES item ON DELETE CASCADE);
     INSERT INTO item (name, stock) VALUES ('aa', 1), ('bb', 2), ('cc', 3); INSERT INTO part VALUES (1, 1);
 """
-ROWS, ORIGINAL = "SELECT id, name, stock FROM item ORDER BY id", ["1|aa|1", "2|bb|2", "3|cc|3"]
+ROWS = "SELECT id, name, stock FROM item ORDER BY id"
+ORIGINAL = ["1|aa|1", "2|bb|2", "3|cc|3"]
 REVERT = ("--all", "--table", "item", "--apply")
 
 
@@ -159,7 +160,9 @@ def test_every_sample_database_is_refilled(source, sample):
     # A table without columns is refused, and a row that violates a NOT VALID constraint is a conflict.
     names = source.names("""relkind IN ('r', 'p') AND NOT relispartition AND relpersistence = 'p' AND relnatts > 0
                             AND oid NOT IN (SELECT conrelid FROM pg_constraint WHERE NOT convalidated)""")
-    before, archive, since = source.rows("postgres"), back_up_files(source), datetime.now(UTC)
+    before = source.rows("postgres")
+    archive = back_up_files(source)
+    since = datetime.now(UTC)
     erase(source)
     matriarch("undo", *archive, "--since", since, *(f"--table={name}" for name in names), "--all", "--apply")
     after = source.rows("postgres")

@@ -15,7 +15,8 @@ import pytest
 from matriarch.sql.sessions import DRIVER_ERRORS, Connection
 
 IMAGE_VARIABLE = "MATRIARCH_CITUS_IMAGE"
-ACCOUNTS, BALANCE = 200, 1000
+ACCOUNTS = 200
+BALANCE = 1000
 
 SCHEMA = f"""
     CREATE TABLE currency (code text);
@@ -51,10 +52,12 @@ class Transfers:
 @contextlib.asynccontextmanager
 async def transferring(connect: Callable[[], Awaitable[Connection]], clients: int = 3) -> AsyncIterator[Transfers]:
     """Move money between random accounts, and reconnect after every error."""
-    transfers, stop = Transfers(), asyncio.Event()
+    transfers = Transfers()
+    stop = asyncio.Event()
 
     async def transfer(session: Connection) -> None:
-        number, started = random.getrandbits(62), time.monotonic()
+        number = random.getrandbits(62)
+        started = time.monotonic()
         first, second = sorted(random.sample(range(1, ACCOUNTS + 1), 2))  # in order, against deadlocks
         await session.execute(
             f"BEGIN; UPDATE account SET balance = balance - 7 WHERE id = {first};"

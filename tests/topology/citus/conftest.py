@@ -53,7 +53,8 @@ async def empty(shared_servers: CitusServers) -> CitusServers:
 async def restored(citus_root: Path, pg_template: Path) -> AsyncIterator[Servers]:
     """A second cluster, with a CA and passwords of its own."""
     made = CitusServers(citus_root, pg_template)
-    made.superuser_password, made.owner_password = "other\\super", "other"
+    made.superuser_password = "other\\super"
+    made.owner_password = "other"
     try:
         yield made
     finally:

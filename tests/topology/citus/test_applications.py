@@ -152,7 +152,8 @@ async def test_a_prisma_client_gets_the_same_rows_as_on_one_server(empty: CitusS
         Table(name="Order", key="id"), Table(name="order_items", key="orderId"), Table(name="Session", key="token")
     )
     await empty.primaries["co"].sql("CREATE DATABASE plain OWNER app", database="postgres")
-    sharded, plain = PrismaShop(empty.url("co")), PrismaShop(empty.url("co").replace("/app?", "/plain?"))
+    sharded = PrismaShop(empty.url("co"))
+    plain = PrismaShop(empty.url("co").replace("/app?", "/plain?"))
     await empty.migrate(sharded.migrations)
     async with open_database(plain.url) as database:
         await deploy(database, read_migrations(plain.migrations))

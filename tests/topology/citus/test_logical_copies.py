@@ -20,7 +20,8 @@ async def test_all_rows_are_copied(servers, tmp_path, monkeypatch):
     await servers.start("citus", "co", "s1", "s2", tables=(Table(name="item", key="id"),), buckets=4)
     await servers.settle()
     await deploy_to_members(servers, SCHEMA)
-    owner, superuser = servers.url("co"), servers.url("co", "postgres", servers.superuser_password)
+    owner = servers.url("co")
+    superuser = servers.url("co", "postgres", servers.superuser_password)
     await execute(owner, "INSERT INTO item (kind, note) SELECT 1, 'sharded row' FROM generate_series(1, 5000)")
     # The coordinator can keep the pages of a table from before its distribution, so that it counts as large.
     monkeypatch.setattr(large_tables, "LEAST", 0)

@@ -57,7 +57,8 @@ async def test_a_rebalance_that_cannot_finish(
 
     # Logical replication cannot update a row that has `json` and no key.
     await servers.migrate(tmp_path, "ALTER TABLE log ADD body json DEFAULT '{}'")
-    settling, updates = asyncio.create_task(servers.settle(within=180)), 0
+    settling = asyncio.create_task(servers.settle(within=180))
+    updates = 0
     while not settling.done():
         await servers.run("UPDATE log SET n = n + 1")
         updates += 1

@@ -221,7 +221,8 @@ async def test_a_killed_repair_changes_nothing_and_can_run_again(
     assert (findings(comparison), comparison.divergent_rows) == (expected, 43)
     assert (await compare_or_repair(writers.members, "w3")).reason == "UnknownWriter"
 
-    before, repair_table = await hashes(writers, "w2"), repair._repair_table
+    before = await hashes(writers, "w2")
+    repair_table = repair._repair_table
 
     async def killed_after_a_change(*arguments: object) -> int:
         if await repair_table(*arguments):

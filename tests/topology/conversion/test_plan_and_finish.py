@@ -45,10 +45,8 @@ async def adopt_and_migrate(servers, folder):
     (folder / "0001_baseline.sql").write_text("SELECT 1;")
     (folder / "0002_paid.sql").write_text("BEGIN; ALTER TABLE orders ADD paid boolean DEFAULT true NOT NULL; COMMIT;")
     servers.topology = topology = replace(servers.topology, converting=False)
-    driver, source = (
-        importlib.import_module(f"matriarch.topology.{topology.engine}.migration"),
-        read_migrations(folder, "sql"),
-    )
+    driver = importlib.import_module(f"matriarch.topology.{topology.engine}.migration")
+    source = read_migrations(folder, "sql")
     async with driver.open_database(servers.members, servers.url(topology.members[0].name)) as database:
         await adopt(database, source, up_to="0001_baseline")
         await deploy(database, source)

@@ -84,7 +84,8 @@ class Load:
 @asynccontextmanager
 async def writing(servers: Servers, *, clients: int = 3, pause: float = 0.02) -> AsyncIterator[Load]:
     """Add numbered entries, each together with its account's total. No two clients share an account."""
-    load, stop = Load(), asyncio.Event()
+    load = Load()
+    stop = asyncio.Event()
 
     async def write(first: int) -> None:
         session = await servers.client("co")

@@ -153,7 +153,8 @@ async def test_a_conversion_keeps_rows_and_dependents_and_survives_a_crash(serve
     await servers.settle()
 
     # The coordinator is killed while the shards commit. One of them waits for a standby that does not exist.
-    quorum, copying = servers.primaries["s1"].server.quorum, asyncio.Event()
+    quorum = servers.primaries["s1"].server.quorum
+    copying = asyncio.Event()
     async with servers.connect("co") as blocker:
         await blocker.execute("BEGIN; LOCK matriarch_fdw.state IN SHARE MODE")
         job = asyncio.create_task(distribute_existing(servers.members, lambda _: copying.set()))

@@ -18,7 +18,8 @@ ALL_SEATS = "SELECT (SELECT count(*) FROM entries) + (SELECT count(*) FROM curre
 
 async def race(servers: Servers, lock: str, check: str, bookings: tuple[str, str]) -> int:
     """Return the number of bookings after the second client has read, and then waited for the first one's lock."""
-    first, second = await servers.client("co"), await servers.client("co")
+    first = await servers.client("co")
+    second = await servers.client("co")
 
     async def book_second() -> None:
         with contextlib.suppress(asyncpg.SerializationError):
@@ -49,14 +50,16 @@ async def race(servers: Servers, lock: str, check: str, bookings: tuple[str, str
 
 
 async def race_on_one_key(servers: Servers, account: int) -> int:
-    lock, book = f"SELECT FROM accounts WHERE id = {account} FOR UPDATE", f"INSERT INTO entries VALUES ({account}, 1)"
+    lock = f"SELECT FROM accounts WHERE id = {account} FOR UPDATE"
+    book = f"INSERT INTO entries VALUES ({account}, 1)"
     return await race(servers, lock, f"SELECT count(*) FROM entries WHERE account = {account}", (book, book))
 
 
 async def test_a_new_cluster_books_once(servers: Servers) -> None:
     await start(servers, buckets=2)
     await servers.sql("co", "INSERT INTO currencies VALUES ('lock')", as_owner=True)
-    (one, *_), (two, *_) = await accounts_on(servers, "s1"), await accounts_on(servers, "s2")
+    one, *_ = await accounts_on(servers, "s1")
+    two, *_ = await accounts_on(servers, "s2")
     assert await race_on_one_key(servers, one) == 1
     locks = (
         f"SELECT FROM accounts WHERE id = {one} FOR NO KEY UPDATE",

@@ -57,7 +57,8 @@ async def test_new_rows_must_pass_the_policies(servers: Servers) -> None:
     await servers.sql("co", "CREATE ROLE staff")
     await servers.sql("co", "CREATE ROLE clerk LOGIN PASSWORD 'clerk' IN ROLE staff")
     await migrate(servers, COMMON, *map(TABLE.format, NAMES))
-    clerk, insert = servers.url("co", "clerk", "clerk"), "INSERT INTO {} VALUES (1, 2, 'owner')"
+    clerk = servers.url("co", "clerk", "clerk")
+    insert = "INSERT INTO {} VALUES (1, 2, 'owner')"
     await check_writes(clerk, WRITES)
     await check_writes(servers.url("co"), {insert: True})
     await migrate(servers, ";".join(f"ALTER TABLE {name} FORCE ROW LEVEL SECURITY" for name in NAMES))

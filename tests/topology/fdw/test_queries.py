@@ -11,7 +11,8 @@ from tests.topology.servers import Servers
 
 async def test_guards_and_privileges(servers: Servers) -> None:
     await start(servers)
-    (one, another, *_), (two, *_) = await accounts_on(servers, "s1"), await accounts_on(servers, "s2")
+    one, another, *_ = await accounts_on(servers, "s1")
+    two, *_ = await accounts_on(servers, "s2")
     client = await servers.client("co")
 
     for refused in (
@@ -66,7 +67,8 @@ async def test_guards_and_privileges(servers: Servers) -> None:
 async def test_a_failover_of_one_shard_fails_no_query_on_another(servers: Servers) -> None:
     await start(servers)
     await servers.add_standby("s2")
-    (one, *_), (two, *_) = await accounts_on(servers, "s1"), await accounts_on(servers, "s2")
+    one, *_ = await accounts_on(servers, "s1")
+    two, *_ = await accounts_on(servers, "s2")
     client = await servers.client("co")
     update = await client.prepare("UPDATE accounts SET total = total + 1 WHERE id = $1 RETURNING total")
     assert [await update.fetchval(one), await update.fetchval(two)] == [1, 1]

@@ -64,7 +64,8 @@ async def test_the_cutover_waits_for_a_target_that_lags(servers: Servers) -> Non
     (bucket,) = servers.journal.data["move"]["buckets"]
     account = (await accounts_on(servers, "s2"))[0]
     acknowledged: list[int] = []
-    blocker, client = await servers.client("s1"), await servers.client("co")
+    blocker = await servers.client("s1")
+    client = await servers.client("co")
 
     @asynccontextmanager
     async def connect(member: Member, *, as_owner: bool = False) -> AsyncIterator[Any]:
@@ -100,7 +101,9 @@ class Mortal:
     """Stands for a connection, and kills the controller after each statement that changes something, once."""
 
     def __init__(self, session: Any, member: str, survived: set[tuple[str, str]]) -> None:
-        self._session, self._member, self._survived = session, member, survived
+        self._session = session
+        self._member = member
+        self._survived = survived
 
     def __getattr__(self, name: str) -> Any:
         return getattr(self._session, name)
@@ -123,7 +126,8 @@ async def settle_with_kills(servers: Servers) -> tuple[Outcome, int]:
         async with servers.connect(member, as_owner=as_owner) as session:
             yield Mortal(session, member.name, survived)
 
-    kills, servers.journal.kill_after = 0, 0
+    kills = 0
+    servers.journal.kill_after = 0
     async with asyncio.timeout(400):
         while True:
             servers.journal.restart()

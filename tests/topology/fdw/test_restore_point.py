@@ -64,7 +64,9 @@ async def test_a_restored_copy_has_the_rows_of_its_restore_point_and_its_own_sha
 
     copy = Servers(servers.rootfs, servers.template)
     try:
-        copy.engine, copy.superuser_password, copy.owner_password = servers.engine, "another", "yet-another"
+        copy.engine = servers.engine
+        copy.superuser_password = "another"
+        copy.owner_password = "yet-another"
         for name, primary in servers.primaries.items():
             copy.primaries[name] = await recover(copy, name, primary, bases[name])
         members = [replace(m, host=HOST, port=copy.primaries[m.name].box.port) for m in servers.topology.members]

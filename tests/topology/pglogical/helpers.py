@@ -87,7 +87,8 @@ class Load:
 @contextlib.asynccontextmanager
 async def writing(servers: Servers, *names: str, pause: float = 0.01) -> AsyncIterator[Load]:
     """Insert into `events` on these writers, reconnecting after every error."""
-    load, stop = Load(), asyncio.Event()
+    load = Load()
+    stop = asyncio.Event()
 
     async def write(name: str) -> None:
         while not stop.is_set():

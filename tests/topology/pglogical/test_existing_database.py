@@ -34,7 +34,8 @@ async def test_no_value_is_drawn_again_after_a_conversion_or_an_export(servers: 
     await servers.start("pglogical", "w1", "w2", converting=True)
     await run(servers, "w1", SEQUENCES, USE)
     await servers.settle()
-    writers, target = [servers.url("w1"), servers.url("w2")], await ordinary_database(servers, SEQUENCES)
+    writers = [servers.url("w1"), servers.url("w2")]
+    target = await ordinary_database(servers, SEQUENCES)
     await execute(target, "DROP TABLE _matriarch_migrations")
     await export(writers, target)
     drawn = [await execute(url, DRAW) for url in (*writers, target)]

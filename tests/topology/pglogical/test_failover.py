@@ -34,7 +34,8 @@ async def hold_back_standby(servers: Servers, name: str, load: Load) -> None:
 
 async def restart_without_standby(servers: Servers, name: str, load: Load) -> None:
     """The transaction that was waiting for the standby is committed after the restart, but only on the primary."""
-    primary, standby = servers.primaries[name], servers.standbys[name]
+    primary = servers.primaries[name]
+    standby = servers.standbys[name]
     await standby.server.following.cut_stream()
     await load.grow()
     primary.kill()

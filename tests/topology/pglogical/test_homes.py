@@ -31,7 +31,8 @@ async def test_homes_move_under_load_without_losing_an_update(servers: Servers) 
     assert [warning.reason for warning in (await servers.settle()).warnings] == ["TableMissing"]
     set_homes(servers, "w1", "w2")
     assert [warning.reason for warning in (await servers.settle()).warnings] == ["HomesDiffer"]
-    counts, stop = Counter[tuple[str, str]](), asyncio.Event()
+    counts = Counter[tuple[str, str]]()
+    stop = asyncio.Event()
 
     async def add(name: str, table: str) -> None:
         session = await servers.client(name)

@@ -14,13 +14,15 @@ from tests.topology.servers import Killed, MemoryJournal, Servers
 
 async def settle_with_kills(servers: Servers) -> int:
     """Kill the controller once at every write to the journal. Return the number of kills."""
-    kills, servers.journal.kill_after = 0, 0
+    kills = 0
+    servers.journal.kill_after = 0
     while True:
         with contextlib.suppress(Killed):
             await servers.settle()
             servers.journal.kill_after = None
             return kills
-        kills, servers.journal.kill_after = kills + 1, 1
+        kills = kills + 1
+        servers.journal.kill_after = 1
 
 
 async def slots(servers: Servers, name: str) -> list[tuple[str, bool]]:

@@ -61,7 +61,9 @@ async def test_codepal_migrates_and_a_writer_joins_under_load(servers: Servers, 
 
 async def kill_at_commit(servers: Servers, number: int, *scripts: str) -> None:
     """Run a deploy whose connections all end just before its `number`th COMMIT."""
-    execute, sessions, commits = Session.execute, set(), 0
+    execute = Session.execute
+    sessions = set()
+    commits = 0
 
     async def counting(self: Session, query: str, *arguments: object, **options: object) -> str:
         nonlocal commits

@@ -54,7 +54,8 @@ class Network:
 
 async def test_writers_converge_within_15_s_after_a_cut(servers: Servers, monkeypatch: pytest.MonkeyPatch) -> None:
     await servers.start("pglogical", "w1", "w2")
-    network, ports = Network(), {member.name: member.port for member in servers.topology.members}
+    network = Network()
+    ports = {member.name: member.port for member in servers.topology.members}
     urls = {name: servers.url(name) for name in ports}
     relays = {name: await network.relay(port) for name, port in ports.items()}
     for name, relay in relays.items():  # Only the links and migrations use the relays.
@@ -78,7 +79,8 @@ async def test_writers_converge_within_15_s_after_a_cut(servers: Servers, monkey
             assert [(link.up, link.lag_milliseconds > CUT * 500) for link in outcome.links] == [(False, True)] * 2
             assert {member.state for member in outcome.members.values()} == {"Active"}
             assert {problem.reason for problem in outcome.problems} == {"LinkDown"}
-            network.is_cut, started = False, time.monotonic()
+            network.is_cut = False
+            started = time.monotonic()
             await servers.settle()
         assert not await load.missing(servers)
         assert time.monotonic() - started < 15

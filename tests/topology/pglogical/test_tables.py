@@ -98,7 +98,8 @@ async def test_a_migration_that_makes_a_table_in_use_unsafe_changes_nothing(serv
 
 async def test_the_newest_whole_row_wins_and_the_conflict_is_counted(servers: Servers) -> None:
     await start(servers, SCHEMA, tables=(USERS,))
-    old, new = secrets.token_hex(20_000), secrets.token_hex(20_000)
+    old = secrets.token_hex(20_000)
+    new = secrets.token_hex(20_000)
     await servers.sql("w1", "INSERT INTO files (name, content) VALUES ('a', $1)", old, as_owner=True)
     await converge(servers)
     await run(servers, "w2", "UPDATE files SET name = 'b'")  # no conflict: w2 has seen the row

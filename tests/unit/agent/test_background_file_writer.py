@@ -46,7 +46,8 @@ def test_a_write_that_fails_is_tried_again(error: Exception) -> None:
 
 def test_what_is_old_by_now_is_left_out_and_the_newest_is_last() -> None:
     written: list[int] = []
-    disk, begun = threading.Event(), threading.Event()
+    disk = threading.Event()
+    begun = threading.Event()
 
     def write(content: dict[str, Any]) -> None:
         begun.set()

@@ -25,7 +25,9 @@ class World:
     """`during` is told by the watch while the API server answers with `answer`; the first `fails` calls get none."""
 
     def __init__(self, answer: dict[str, Any], during: dict[str, Any] | None = None, fails: int = 0) -> None:
-        self.answer, self.during, self.fails = answer, during, fails
+        self.answer = answer
+        self.during = during
+        self.fails = fails
         self.instance: Any = FakeInstance(
             config=None,
             config_read=ConfigRead(fresh=False, version=""),

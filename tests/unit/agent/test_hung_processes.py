@@ -47,7 +47,8 @@ def test_an_agent_that_does_not_read_is_told_as_soon_as_it_does() -> None:
 
 class Supervisor:
     def __init__(self, *, armed: bool, ends: bool) -> None:
-        self.armed, self._ends = armed, ends
+        self.armed = armed
+        self._ends = ends
         self.calls: list[str] = []
 
     async def state(self) -> Any:

@@ -31,7 +31,8 @@ def instance(server: Any) -> Instance:
         SimpleNamespace(),  # type: ignore[arg-type]
         SimpleNamespace(),  # type: ignore[arg-type]
     )
-    made.leases.state, made.leases.fresh = LEASE, True
+    made.leases.state = LEASE
+    made.leases.fresh = True
     return made
 
 

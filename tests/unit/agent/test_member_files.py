@@ -20,7 +20,8 @@ def files(tmp_path: Path) -> MemberFiles:
 
 @pytest.mark.parametrize("word", ["promise", "fenced"])
 def test_an_epoch_is_remembered_and_only_grows(files: MemberFiles, word: str) -> None:
-    read, write = getattr(files, word), getattr(files, f"write_{word}")
+    read = getattr(files, word)
+    write = getattr(files, f"write_{word}")
     assert read() == 0
     write(3)
     write(3)
@@ -95,7 +96,8 @@ def test_content_reaches_the_disk_before_its_name_and_the_name_before_the_answer
     files: MemberFiles, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     steps: list[str] = []
-    fsync, replace = os.fsync, Path.replace
+    fsync = os.fsync
+    replace = Path.replace
 
     def watched_fsync(descriptor: int) -> None:
         steps.append("folder" if Path(f"/proc/self/fd/{descriptor}").resolve().is_dir() else "file")
@@ -113,7 +115,8 @@ def test_content_reaches_the_disk_before_its_name_and_the_name_before_the_answer
 
 def test_a_hung_write_never_takes_a_later_promise_back(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     files = MemberFiles(tmp_path / "member")
-    hung, goes_on = threading.Event(), threading.Event()
+    hung = threading.Event()
+    goes_on = threading.Event()
     write = MemberFiles._write
 
     def slow(self: MemberFiles, name: str, content: dict[str, object]) -> None:

@@ -55,7 +55,8 @@ def test_the_rest_of_the_archive_stays_as_it_is(switches: bool, says: str) -> No
     ],
 )
 async def test_times_of_the_switches(complete_until, role, failures, expected, monkeypatch):
-    now, switches = 0, []
+    now = 0
+    switches = []
 
     async def end_segment(timeout):
         switches.append(now)

@@ -99,7 +99,9 @@ def test_a_slow_replica_is_not_restarted(fault, busy, slow, action):
 
 
 async def test_api_timeouts_follow_the_response_times(monkeypatch):
-    now, limits, latencies = [0], [], [2, 6, 0, 0, 0, 0, 0]
+    now = [0]
+    limits = []
+    latencies = [2, 6, 0, 0, 0, 0, 0]
 
     async def call(*_, timeout):
         now[0] += latencies[len(limits)] * SECOND
@@ -114,7 +116,8 @@ async def test_api_timeouts_follow_the_response_times(monkeypatch):
 
 
 async def test_a_slow_login_is_kept_and_its_abandoned_query_is_not_sent(monkeypatch, tmp_path):
-    logins, accepted = [], asyncio.Event()
+    logins = []
+    accepted = asyncio.Event()
 
     async def connect(**_):
         logins.append(Mock(is_closed=lambda: False, fetch=AsyncMock(return_value=[1])))

@@ -29,7 +29,8 @@ def test_a_timer_that_fires_early_does_not_fire_twice(now: float, early: float) 
 
 
 async def test_tasks_that_begin_at_different_times_wake_together() -> None:
-    loop, woken = asyncio.get_running_loop(), []
+    loop = asyncio.get_running_loop()
+    woken = []
 
     async def one(after: float) -> None:
         await asyncio.sleep(after)

@@ -85,7 +85,8 @@ STANDALONE = {
 
 @pytest.mark.parametrize("path", COMMANDS)
 def test_both_help_flags_work(path: str) -> None:
-    short, long = run(f"{path} -h"), run(f"{path} --help")
+    short = run(f"{path} -h")
+    long = run(f"{path} --help")
     assert (short.exit_code, short.stdout) == (0, long.stdout)
     assert short.stdout.startswith("Usage:")
 
@@ -141,7 +142,8 @@ def test_exactly_the_waiting_commands_take_a_timeout() -> None:
 
 def test_only_one_module_reads_the_kubeconfig() -> None:
     """A second one could ignore --context, and reach another cluster."""
-    package, found = Path(cli.__file__).parent, set()
+    package = Path(cli.__file__).parent
+    found = set()
     for file in package.rglob("*.py"):
         for node in ast.walk(ast.parse(file.read_text())):
             match node:

@@ -112,7 +112,8 @@ async def serve(root):
     settings = Settings("", (StoreSpec(local=LocalStore(path=str(root))),), BackupPolicy(cron=None, keys=(KEY,)))
     database = SqliteDatabase(root.with_name("orders.db"))
     database.engine = "postgresql"  # The file stands in for the server that the backups are from.
-    backend, only = LocalBackend(settings, database, Mock()), Selection()
+    backend = LocalBackend(settings, database, Mock())
+    only = Selection()
     return await backend.backup_health(only), await backend.backups(only, 10), await backend.overview(only)
 
 
@@ -129,7 +130,8 @@ async def operate(store, made):
         resources.append(kubernetes.backup(3 - number, of=None, physical={"pages": body.physical.pages}, **status))
         resources[-1]["spec"]["method"] = "physical"
     cluster = kubernetes.cluster(walArchive={})
-    namespace, status = kubernetes.Namespace(cluster, *resources), cluster["status"]
+    namespace = kubernetes.Namespace(cluster, *resources)
+    status = cluster["status"]
     env = namespace.env()
     env.now = lambda: datetime.now(UTC)
     for step in range(3):
@@ -144,7 +146,8 @@ async def operate(store, made):
 @pytest.mark.parametrize("case", CASES, ids=lambda case: f"{case.damage} of {case.of}")
 def test_all_reports_agree(store, tmp_path, monkeypatch, case):
     monkeypatch.setattr(METRICS, "clusters", {})
-    root, now = tmp_path / "store", datetime.now(UTC)
+    root = tmp_path / "store"
+    now = datetime.now(UTC)
     made = fill(store, root, case)
     listing_code, listing = run("backups", "--store", str(root))
     _, verified = run("verify", "--store", str(root), "--recovery")

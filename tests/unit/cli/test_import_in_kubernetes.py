@@ -16,7 +16,8 @@ URL = "postgresql://shop:hunter2@db.invalid/shop"
 
 @pytest.mark.parametrize("action", ["check", "start", "status", "verify", "cutover", "rollback", "finish", "cancel"])
 def test_options_are_passed_on_or_refused(action, monkeypatch, tmp_path):
-    calls, file = [], tmp_path / "config"
+    calls = []
+    file = tmp_path / "config"
     file.touch()
     monkeypatch.setattr(online_import, "run", lambda given, *_, **__: calls.append((given, kubeconfig.chosen())))
 
@@ -53,8 +54,10 @@ def test_the_status_shows_progress_and_findings_without_control_characters():
 
 
 def test_the_wait_ends_at_the_timeout(monkeypatch):
-    stuck, kube = {"metadata": {"name": "orders"}}, AsyncMock()
-    kube.list.return_value, kube.get.return_value = [stuck], stuck
+    stuck = {"metadata": {"name": "orders"}}
+    kube = AsyncMock()
+    kube.list.return_value = [stuck]
+    kube.get.return_value = stuck
     monkeypatch.setattr(online_import, "call", lambda work, *_, **__: asyncio.run(work(kube, "shop")))
     done = CliRunner().invoke(app, ["import", "start", "orders", "--timeout", "1"], catch_exceptions=False)
     assert (done.exit_code, "timed out" in done.stderr) == (Exit.UNREACHABLE, True)

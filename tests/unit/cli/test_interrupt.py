@@ -29,7 +29,8 @@ terminal.run(work())
 
 @pytest.mark.parametrize(("again", "said"), [(False, "no partial results"), (True, "without cleaning up")])
 def test_it_says_what_is_left(again: bool, said: str) -> None:
-    env, pipe = {**os.environ, "PYTHONPATH": str(PROJECT / "operator")}, subprocess.PIPE
+    env = {**os.environ, "PYTHONPATH": str(PROJECT / "operator")}
+    pipe = subprocess.PIPE
     words = [sys.executable, "-c", COMMAND]
     with subprocess.Popen(words, env=env, stdin=pipe, stdout=pipe, stderr=pipe, text=True) as command:
         try:

@@ -7,7 +7,8 @@ import pytest
 from matriarch.cli.standalone.query_file import parse_queries, read_queries
 from matriarch.common.errors import Refused
 
-FIRST, SECOND = "SELECT * FROM Café WHERE a = ';'", "DELETE FROM t"
+FIRST = "SELECT * FROM Café WHERE a = ';'"
+SECOND = "DELETE FROM t"
 
 
 @pytest.mark.parametrize(

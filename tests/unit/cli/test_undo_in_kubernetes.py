@@ -33,7 +33,8 @@ def test_the_status_stands_in_for_the_report(kubernetes: Kubernetes, verdict: st
             raise Forbidden("no", status=403)
         return [BACKUP]
 
-    kubernetes.get, kubernetes.list = get, list_objects
+    kubernetes.get = get
+    kubernetes.list = list_objects
     done = CliRunner().invoke(app, ["undo", "orders", "--transaction", "771", "--skip-table", "log", "-o", "json"])
     undo = kubernetes.made[0]["spec"]["undo"]
     assert (done.exit_code, undo["skipTables"], "confirm" in undo) == (code, ["log"], False)

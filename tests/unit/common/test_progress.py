@@ -28,7 +28,8 @@ def test_a_step_begins_at_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
     tracker.step("Dumping", bytes_total=100 << 20, tables_total=4)
     tracker.read()
     now[0] += 2
-    tracker.bytes_done, tracker.tables_done = 20 << 20, 1
+    tracker.bytes_done = 20 << 20
+    tracker.tables_done = 1
     progress = tracker.read()
     assert (progress.bytes_per_second, progress.eta_seconds, progress.percent) == (10 << 20, 8, 20)
     assert progress.message == "20.0 MiB, 10.0 MiB/s, 1 of 4 tables, 8 s left"

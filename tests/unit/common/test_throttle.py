@@ -23,7 +23,8 @@ class Clock:
     """Time passes by sleeping alone."""
 
     def __init__(self) -> None:
-        self.now, self.slept = 100.0, list[float]()
+        self.now = 100.0
+        self.slept = list[float]()
 
     def sleep(self, seconds: float) -> None:
         self.slept.append(seconds)
@@ -73,7 +74,9 @@ def test_never_more_than_the_rate_and_a_second(rate: int, steps: list[tuple[int,
         clock.now += pause
     for begin in range(len(passed)):
         for end in range(begin + 1, len(passed)):
-            (since, before), (until, _), so_far = passed[begin], passed[end], passed[end - 1][1]
+            since, before = passed[begin]
+            until, _ = passed[end]
+            so_far = passed[end - 1][1]
             assert so_far - before <= rate * (until - since + 1.0) + 1
     assert all(b >= a for (a, _), (b, _) in pairwise(passed))
 

@@ -62,7 +62,8 @@ async def agent(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch)
 
 async def test_polls_share_a_connection_until_the_agent_restarts(agent: Agent) -> None:
     for size, delay in ((0, 0), (100_000, 0), (7, 0.2), (5, 0)):
-        agent.status, agent.delay = {"reason": "x" * size}, delay
+        agent.status = {"reason": "x" * size}
+        agent.delay = delay
         assert await agent.poll() == agent.status
     assert len(agent.connections) == 1
     agent.connections[0].abort()
@@ -82,7 +83,8 @@ async def test_a_late_response_is_not_taken_for_the_next_one(agent: Agent) -> No
 @pytest.mark.parametrize(("code", "size"), [(503, 0), (200, 2 << 20)])
 async def test_an_error_or_an_oversized_response_is_no_status(agent: Agent, code: int, size: int) -> None:
     await agent.poll()
-    agent.code, agent.status = code, {"reason": "x" * size}
+    agent.code = code
+    agent.status = {"reason": "x" * size}
     with pytest.raises(Unavailable):
         await agent.poll()
 

@@ -33,7 +33,8 @@ class Lost:
     """Agents of a lost node: as long as the test goes on nobody stops waiting for them."""
 
     def __init__(self) -> None:
-        self.asked, self.back = 0, asyncio.Event()
+        self.asked = 0
+        self.back = asyncio.Event()
 
     async def status(self, *_: object, **__: object) -> dict[str, Any]:
         self.asked += 1
@@ -53,7 +54,10 @@ def environment(agents: Any) -> Env:
 
 
 async def test_clusters_with_a_silent_agent_hold_up_no_other(monkeypatch: pytest.MonkeyPatch) -> None:
-    agents, ended, looked, done = Lost(), list[Key](), asyncio.Event(), asyncio.Event()
+    agents = Lost()
+    ended = list[Key]()
+    looked = asyncio.Event()
+    done = asyncio.Event()
 
     async def silent(key: Key, env: Env) -> None:
         await _query_agents(VIEW, env)
@@ -85,14 +89,18 @@ async def test_clusters_with_a_silent_agent_hold_up_no_other(monkeypatch: pytest
 
 
 async def test_no_more_than_the_settings_say_where_agents_answer(monkeypatch: pytest.MonkeyPatch) -> None:
-    at_once, most, ended, done = 0, 0, 0, asyncio.Event()
+    at_once = 0
+    most = 0
+    ended = 0
+    done = asyncio.Event()
 
     async def busy(*_: object) -> None:
         nonlocal at_once, most, ended
         at_once += 1
         most = max(most, at_once)
         await asyncio.sleep(0.002)
-        at_once, ended = at_once - 1, ended + 1
+        at_once = at_once - 1
+        ended = ended + 1
         if ended == 40:
             done.set()
 
@@ -109,7 +117,8 @@ async def test_no_more_than_the_settings_say_where_agents_answer(monkeypatch: py
 
 async def test_those_that_wait_aside_are_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(concurrency, "MAX_WAITING", 2)
-    found, back = WorkerSlots(), asyncio.Event()
+    found = WorkerSlots()
+    back = asyncio.Event()
 
     async def wait() -> None:
         with found.waiting():

@@ -17,7 +17,8 @@ from matriarch.kube.watch import selectors
 from matriarch.postgres.timeline import WalPosition
 from matriarch.resources.names import CLUSTER_LABEL
 
-A, B = Member("orders-1", "aa"), Member("orders-2", "bb")
+A = Member("orders-1", "aa")
+B = Member("orders-2", "bb")
 ASYNC = LeaseState(epoch=5, holder=A, bootstrap="orders-1", mode="async", voters=(B,), wal=WalPosition(1, 10))
 
 
@@ -53,7 +54,8 @@ async def test_how_far_the_wal_reaches_is_no_news_and_a_change_is() -> None:
 
 async def test_an_election_is_looked_at_at_once_and_the_cluster_when_clients_are_back() -> None:
     pod = {"kind": "Pod", "metadata": {"namespace": "prod", "name": "orders-1", "labels": {CLUSTER_LABEL: "orders"}}}
-    cluster, election = Key("DatabaseCluster", "prod", "orders"), Key("Election", "prod", "orders")
+    cluster = Key("DatabaseCluster", "prod", "orders")
+    election = Key("Election", "prod", "orders")
     assert await put(pod) == [(election, 0), (cluster, CLIENTS_FIRST)]
     assert await put(lease(ASYNC)) == [(cluster, CLIENTS_FIRST)]
     secret = {"kind": "Secret", "metadata": pod["metadata"]}
@@ -63,7 +65,8 @@ async def test_an_election_is_looked_at_at_once_and_the_cluster_when_clients_are
 async def test_listed_objects_are_routine_work_except_for_the_election_of_an_unready_pod() -> None:
     pod = {"kind": "Pod", "metadata": {"namespace": "prod", "name": "orders-1", "labels": {CLUSTER_LABEL: "orders"}}}
     ready = pod | {"status": {"conditions": [{"type": "Ready", "status": "True"}]}}
-    cluster, election = Key("DatabaseCluster", "prod", "orders"), Key("Election", "prod", "orders")
+    cluster = Key("DatabaseCluster", "prod", "orders")
+    election = Key("Election", "prod", "orders")
     assert await put(ready, kind="LISTED") == [(election, None), (cluster, None)]
     assert await put(pod, kind="LISTED") == [(election, 0), (cluster, None)]
 

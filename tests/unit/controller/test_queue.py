@@ -9,7 +9,8 @@ import pytest
 from matriarch.controller import queue as queues
 from matriarch.controller.queue import FIRST_RETRY, Key, WorkQueue
 
-ORDERS, USERS = Key("DatabaseCluster", "prod", "orders"), Key("DatabaseCluster", "prod", "users")
+ORDERS = Key("DatabaseCluster", "prod", "orders")
+USERS = Key("DatabaseCluster", "prod", "users")
 
 
 async def test_no_time_to_wait_is_at_once() -> None:

@@ -55,6 +55,7 @@ def test_only_its_own_stage_causes_a_switch():
 )
 def test_held_clusters(stage, status, schema, rows):
     spec = {"cluster": "new", "source": {"cluster": "old"}, "stage": stage}
-    imports, clusters = [{"metadata": {"name": "shop"}, "spec": spec, "status": status}], ("old", "new", "other")
+    imports = [{"metadata": {"name": "shop"}, "spec": spec, "status": status}]
+    clusters = ("old", "new", "other")
     assert [name for name in clusters if hold(imports, name)] == schema
     assert [name for name in clusters if hold(imports, name, only_if_closed=True)] == rows

@@ -24,7 +24,8 @@ from matriarch.decide.operations.resources import inherited, operations_of
 from matriarch.decide.restore.facts import Step as RestoreStep
 from tests.unit.support.backups_namespace import NOW, make
 
-RECENT, OLD = NOW.isoformat(), (NOW - timedelta(hours=1)).isoformat()
+RECENT = NOW.isoformat()
+OLD = (NOW - timedelta(hours=1)).isoformat()
 
 
 def resource(kind, reason="Running", *true, spec=None, **status):
@@ -147,7 +148,8 @@ def test_a_safety_backup_passes_whatever_its_restore_has_passed(state):
 
 
 def test_a_deploy_without_a_backup_passes_a_restart_that_waits_for_one():
-    deploy, restart = Operation(MIGRATION, "fix", NOW, frozenset({BACKUP})), Operation(ROLLOUT, "orders", NOW)
+    deploy = Operation(MIGRATION, "fix", NOW, frozenset({BACKUP}))
+    restart = Operation(ROLLOUT, "orders", NOW)
     assert find_holder(deploy, [restart]) == restart
     assert find_holder(deploy, [restart, Operation(BACKUP, "nightly")]) is None
 
@@ -172,7 +174,8 @@ LENIENCE = {MIGRATION: STOPS | {RESTORE, BACKUP}, RESTORE: STOPS, BACKUP: STOPS}
 def test_no_set_of_operations_deadlocks(arrivals, random):
     """Operations arrive, start, get stuck, create their children and end in any order."""
     future = [Operation(kind, str(n), NOW + timedelta(seconds=at)) for n, (kind, at) in enumerate(arrivals)]
-    present, to_create = {}, {}
+    present = {}
+    to_create = {}
     while future or present:
         operations = list(present.values())
         parents = {each.parent for each in operations}

@@ -16,10 +16,12 @@ from matriarch.decide.topology.comparison_run import (
 )
 from matriarch.decide.waits import WaitState, await_backup, await_job
 
-NOW, HOUR = datetime(2026, 1, 1, tzinfo=UTC), timedelta(hours=1)
+NOW = datetime(2026, 1, 1, tzinfo=UTC)
+HOUR = timedelta(hours=1)
 ACTIVE, SUCCEEDED, FAILED = (JobFacts(name="job", state=state) for state in JobState)
 PODLESS = replace(ACTIVE, podless=NOW - HOUR)
-OK, FULL = Result(ok=True), Result(ok=False, reason="StoreFull")
+OK = Result(ok=True)
+FULL = Result(ok=False, reason="StoreFull")
 REPAIR = ComparisonState(type="repair", request="w1", source="w1", phase=ComparisonPhase.RUNNING, started_at=NOW - HOUR)
 WRITERS = ComparisonFacts(now=NOW, writers=("w1", "w2"), backup_names=("a", "b"), job_name="job")
 

@@ -82,7 +82,9 @@ def test_calls_from_before_a_start_do_not_count_as_recent(open_store: Open, samp
 
 
 def test_peers_converge_and_return_the_rows_of_a_lost_volume(open_store: Open) -> None:
-    first, second, recloned = open_store(), open_store(), open_store()
+    first = open_store()
+    second = open_store()
+    recloned = open_store()
     record(first, START, 5, reset_time=START)
     stale = first.export_rows()["rows"]
     record(first, START + 60, 8, reset_time=START)

@@ -86,7 +86,8 @@ async def test_a_kind_without_a_store_is_a_table_entry_and_a_handler(monkeypatch
 
 async def test_a_job_has_the_clusters_node_affinity_beside_its_own_rules(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(kinds, "KINDS", tuple(replace(kind, store=None) for kind in kinds.KINDS))
-    orders, affinity = cluster(), required_nodes("pool", "In", ["db"])
+    orders = cluster()
+    affinity = required_nodes("pool", "In", ["db"])
     orders["spec"]["scheduling"] = {"nodeAffinity": affinity}
     env = Namespace(orders).env()
     template = job_template(

@@ -38,7 +38,8 @@ def test_a_point_has_the_shards_of_its_time_and_backups_from_before_it(store):
     store.record("early", 30, 3, ("co", "s1"))
     later_backup = store.back_up("s1", 4)
     store.record("late", 10, 5)
-    latest, earlier = locate(store), locate(store, time=minutes_ago(11))
+    latest = locate(store)
+    earlier = locate(store, time=minutes_ago(11))
     assert (latest.name, len(latest.sources), latest.sources[1].split()[2]) == ("late", 3, later_backup)
     assert (earlier.name, len(earlier.sources)) == ("early", 2)
     assert later_backup not in earlier.sources[1]
@@ -88,7 +89,8 @@ def test_the_active_writer_with_the_newest_archive_is_chosen(tmp_path):
 
 
 def test_the_largest_cluster_fits_a_result(tmp_path):
-    store, members = MemberFolders(tmp_path, "n" * 63), ("co", *(f"s{n + 1}" for n in range(32)))
+    store = MemberFolders(tmp_path, "n" * 63)
+    members = ("co", *(f"s{n + 1}" for n in range(32)))
     for member in members:
         store.back_up(member)
         store.archive(member, 2)
@@ -105,7 +107,8 @@ def test_records_expire_with_the_oldest_backup(store):
 
 
 def test_a_rotated_key_opens_the_records(tmp_path):
-    store, new = MemberFolders(tmp_path), Kek.of(b"n" * 32)
+    store = MemberFolders(tmp_path)
+    new = Kek.of(b"n" * 32)
     store.back_up("w1")
     store.record("writers", 5, 0, ("w1",))
     rotate(store.folder("w1"), [KEY], new)

@@ -60,14 +60,17 @@ def test_records_of_what_is_gone_go_too(monkeypatch: pytest.MonkeyPatch, before:
 
 
 def test_what_a_killed_pass_deleted_is_told_by_the_next(store: LocalDirectory) -> None:
-    gone, begun, kept = add(store, 3), add(store, 2), add(store, 1)
+    gone = add(store, 3)
+    begun = add(store, 2)
+    kept = add(store, 1)
     assert store.get(ownership.OWNER) is not None
     catalog.delete_backup(store, gone)
     store.put(catalog.tombstone_key(begun), catalog.load_full_manifest(store, begun).raw)  # its manifest is still there
     recorded = tuple(KnownManifest(id=m.body.id, sha256=m.sha256) for m in (gone, begun, kept))
     spec = replace(SPEC, retain=Retention(count=3, expected=ExpectedStore(backups=recorded)))
     work = runner.Job(spec, "/nowhere")
-    work.store, work.keys = store, (KEY,)
+    work.store = store
+    work.keys = (KEY,)
     result = job_handlers.apply_retention(work, spec.retain)
     assert (result.ok, result.deleted, result.backups) == (True, (gone.body.id,), 2)
 
@@ -75,7 +78,8 @@ def test_what_a_killed_pass_deleted_is_told_by_the_next(store: LocalDirectory) -
 async def test_sigterm_after_the_manifest_cancels_no_backup(
     store: LocalDirectory, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    made, over = add(store, 1), threading.Event()
+    made = add(store, 1)
+    over = threading.Event()
 
     async def backup(_: object) -> object:
         return find_trusted(store, made.body.id, (KEY,), False, None), ()

@@ -36,7 +36,8 @@ def test_a_folder_below_a_store() -> None:
         ("gcs", repository_spec.StoreSpec(gcs=repository_spec.GcsStore(bucket="b", prefix="/a/", project="p"))),
         ("local", repository_spec.StoreSpec(local=repository_spec.LocalStore(path="/x", prefix="a"))),
     ):
-        found, before = getattr(store.below("prod/orders-74"), kind), getattr(store, kind)
+        found = getattr(store.below("prod/orders-74"), kind)
+        before = getattr(store, kind)
         assert found == replace(before, prefix="a/prod/orders-74")
 
 

@@ -20,7 +20,8 @@ from matriarch.kube.client import Kube, Object
 from matriarch.kube.errors import from_answer
 from matriarch.kube.listing import backups_of
 
-PAGES, PAGE = 40, 500
+PAGES = 40
+PAGE = 500
 UNKNOWN = from_answer(400, {"message": "field label not supported: spec.cluster"}, doing="GET")
 EARLY = from_answer(429, {"message": "storage is (re)initializing"}, doing="GET")
 BUSY = from_answer(429, {"message": "too many requests, please try again later"}, doing="GET")
@@ -44,7 +45,9 @@ class Server(Kube):
     """Two Backups on each page are of `orders`: one that is over and one that is not."""
 
     def __init__(self, refusal: Exception | None = None) -> None:
-        self.refusal, self.calls, self.most = refusal, 0, 0
+        self.refusal = refusal
+        self.calls = 0
+        self.most = 0
         self.sent: list[weakref.ref[Item]] = []
 
     async def _call(self, method: str, path: str, *, query: Mapping[str, str] | None = None, **_: Any) -> Object:
@@ -97,7 +100,9 @@ async def test_a_busy_server_is_not_asked_for_all() -> None:
 
 
 async def test_a_resync_holds_a_page_at_most(monkeypatch: pytest.MonkeyPatch) -> None:
-    kube, put, begun = Server(), list[Key](), asyncio.Event()
+    kube = Server()
+    put = list[Key]()
+    begun = asyncio.Event()
     monkeypatch.setattr(reconcile, "RECONCILERS", {"Backup": None})
 
     def add_after(key: Key, _: float) -> None:

@@ -23,7 +23,8 @@ class Api:
     """`ends`: how each stream ends: after its time, or refused."""
 
     def __init__(self, *ends: str) -> None:
-        self.ends, self.listed = list(ends), 0
+        self.ends = list(ends)
+        self.listed = 0
         self.versions: list[str] = []
 
     async def list_with_version(self, *_: object, **__: object) -> tuple[list[Object], str]:

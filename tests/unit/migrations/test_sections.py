@@ -7,7 +7,8 @@ import pytest
 from matriarch.migrations.source.sections import parse_migration
 from matriarch.migrations.statements import split_statements
 
-UP, DOWN = "UPDATE a SET plan = 'basic'", "UPDATE a SET plan = 'free'"
+UP = "UPDATE a SET plan = 'basic'"
+DOWN = "UPDATE a SET plan = 'free'"
 
 
 def statements(text: str) -> list[tuple[int, str]]:

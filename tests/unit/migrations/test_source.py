@@ -47,7 +47,9 @@ def test_unusable_directories_are_refused(tmp_path: Path, tool: Tool, files: dic
     assert caught.value.reason == reason
 
 
-GOOSE, DBMATE, NODE_PG = b"-- +goose Up\n", b"-- migrate:up\n-- migrate:down\n", b"-- Up Migration\n"
+GOOSE = b"-- +goose Up\n"
+DBMATE = b"-- migrate:up\n-- migrate:down\n"
+NODE_PG = b"-- Up Migration\n"
 JOURNAL = b'{"entries": [{"tag": "0001_z", "when": 1000}, {"tag": "0001_a", "when": 2000}]}'
 
 

@@ -28,7 +28,8 @@ async def test_callers_share_one_computation_and_a_slow_one_gives_the_previous_r
 
 
 def test_latency_does_not_decrease_when_statements_are_evicted():
-    latency, metrics = QueryLatency(), Metrics()
+    latency = QueryLatency()
+    metrics = Metrics()
     latency.observe(Totals([1, 5], [1000, 10], [50.0, 1.0]))
     latency.observe(Totals([1, 3], [1002, 1], [54.0, 0.0002]))
     latency.observe(Totals([], [], []))

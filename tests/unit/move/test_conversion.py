@@ -23,8 +23,11 @@ def numeric(precision, scale):
 TEXT, BOOL, INT, BIGINT, BYTEA, JSONB, REAL, DOUBLE, DATE, TIME, NUMERIC = map(
     ColumnType, ("text", "bool", "int4", "int8", "bytea", "jsonb", "float4", "float8", "date", "time", "numeric")
 )
-VARCHAR_3, CHAR_3, TIMESTAMP_3 = ColumnType("varchar", 7), ColumnType("bpchar", 7), ColumnType("timestamp", 3)
-TIMESTAMP, ENUM = ColumnType("timestamp"), ColumnType("enum", labels=frozenset({"A"}))
+VARCHAR_3 = ColumnType("varchar", 7)
+CHAR_3 = ColumnType("bpchar", 7)
+TIMESTAMP_3 = ColumnType("timestamp", 3)
+TIMESTAMP = ColumnType("timestamp")
+ENUM = ColumnType("enum", labels=frozenset({"A"}))
 
 CONVERTED = [
     (TEXT, "", ""),

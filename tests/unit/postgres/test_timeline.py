@@ -21,7 +21,9 @@ from matriarch.postgres.timeline import (
     tombstones_to_prune,
 )
 
-A, B, C = 0x3000000, 0x5000000, 0x7000000
+A = 0x3000000
+B = 0x5000000
+C = 0x7000000
 LINE = (Switch(2, 1, A), Switch(5, 2, B))  # 1 until A, 2 until B, then 5
 
 

@@ -104,7 +104,8 @@ def test_every_field_of_a_spec_explains_itself() -> None:
 def test_the_definitions_say_what_kubectl_needs() -> None:
     for model in KINDS:
         crd = definition(model)
-        about, version = model.about, crd["spec"]["versions"][0]
+        about = model.about
+        version = crd["spec"]["versions"][0]
         assert crd["metadata"]["name"] == f"{about.plural}.matriarch.dev"
         assert crd["spec"]["names"]["categories"] == ["database"]
         assert version["subresources"]["status"] == {}

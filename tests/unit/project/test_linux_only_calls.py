@@ -71,7 +71,8 @@ def _uses(node: ast.AST, names: set[str], *, is_text: bool) -> Iterator[str]:
 def test_the_command_has_a_fallback_for_each_use() -> None:
     graph = grimp.build_graph("matriarch", cache_dir=None)
     modules = graph.find_upstream_modules("matriarch.cli", as_package=True) | graph.find_descendants("matriarch.cli")
-    root, found = Path(matriarch.__file__).parent, set()
+    root = Path(matriarch.__file__).parent
+    found = set()
     for module in (name.removeprefix("matriarch").lstrip(".") for name in modules):
         path = root / module.replace(".", "/")
         source = (path / "__init__.py" if path.is_dir() else path.with_suffix(".py")).read_text()

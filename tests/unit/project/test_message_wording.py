@@ -43,7 +43,8 @@ NOW = datetime(2026, 3, 1, tzinfo=UTC)
 @pytest.mark.parametrize("listening", [True, False])
 async def test_only_a_silent_agent_raises_a_timeout(listening: bool, monkeypatch: pytest.MonkeyPatch) -> None:
     ca = pki.create_ca("orders", "prod", datetime.now(UTC))
-    door, client = AgentCredentials("prod", "orders", ca, ca.certificate), AgentClient()
+    door = AgentCredentials("prod", "orders", ca, ca.certificate)
+    client = AgentClient()
     with socket.socket() as server:
         server.bind(("127.0.0.1", 0))
         if listening:

@@ -44,7 +44,8 @@ def test_nothing_that_is_shipped_knows_of_mutants() -> None:
 
 
 def test_choice_by_lsn_only_takes_the_longer_dead_branch() -> None:
-    a, b = Member("a", "1"), Member("b", "1")
+    a = Member("a", "1")
+    b = Member("b", "1")
     instance: Any = SimpleNamespace(config=None)
     positions = {a: WalPosition(1, 900), b: WalPosition(2, 500)}
     assert ballots.choose_winner(instance, positions) == b

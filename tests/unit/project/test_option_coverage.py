@@ -66,7 +66,9 @@ def all_options() -> Iterator[Option]:
 
 
 def read_module(source: str) -> Module:
-    words, imports, docstrings = set(), set(), set()
+    words = set()
+    imports = set()
+    docstrings = set()
     for node in ast.walk(ast.parse(source)):  # yields a statement before its value
         match node:
             case ast.Expr(value=ast.Constant()):

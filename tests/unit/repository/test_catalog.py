@@ -66,7 +66,8 @@ def test_what_is_written_is_read(store: LocalDirectory) -> None:
 
 
 def test_manifests_are_a_chain(store: LocalDirectory) -> None:
-    first, second = add(store, 3), add(store, 2)
+    first = add(store, 3)
+    second = add(store, 2)
     catalog.delete_backup(store, second)
     third = add(store, 1)
     assert [m.body.sequence for m in (first, second, third)] == [1, 2, 3]
@@ -144,7 +145,8 @@ PHYSICAL = Physical(
 
 
 def test_the_look_at_a_store_counts_what_the_key_does_not_open(store: LocalDirectory) -> None:
-    old, new = Kek.of(b"o" * 32), PrivateKey(b"p" * 32)
+    old = Kek.of(b"o" * 32)
+    new = PrivateKey(b"p" * 32)
     _, slotted, *_ = (add(store, age, key=key) for age, key in ((4, old), (3, old), (2, KEY), (1, None)))
     let_open(store, slotted, old, KEY)
 
@@ -174,7 +176,8 @@ def test_a_forged_manifest_deletes_nothing_of_others(
 
 
 def test_a_forged_manifest_of_another_s_id_or_data_key_deletes_neither_data_nor_slots(store: LocalDirectory) -> None:
-    real, newest = add(store, 2), add(store, 1)
+    real = add(store, 2)
+    newest = add(store, 1)
     let_open(store, real, KEY, Kek.of(b"n" * 32))
     before = files(store)
     other = add(store, 99)
@@ -213,7 +216,8 @@ def test_a_manifest_of_something_else_is_damaged_although_its_digest_is_right(
 
 
 def test_a_damaged_manifest_freezes(store: LocalDirectory) -> None:
-    old, new = add(store, 60), add(store, 1)
+    old = add(store, 60)
+    new = add(store, 1)
     path = Path(store.address) / new.key
     path.write_bytes(path.read_bytes().replace(b'"rows":0', b'"rows":1'))
     done = expire.retain(store, [KEY], Retention(days=1), SYSTEM)

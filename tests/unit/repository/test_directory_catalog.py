@@ -77,14 +77,16 @@ def test_it_is_incomplete_without_any_of_them(store: LocalDirectory, number: int
 
 
 def test_retention_takes_all_of_it_and_counts_it_as_good(store: LocalDirectory) -> None:
-    old, new = spread(store, 60), spread(store, 1)
+    old = spread(store, 60)
+    new = spread(store, 1)
     done = expire.retain(store, [], Retention(days=1), SYSTEM)
     assert (done.deleted, done.kept) == ((old.body.id,), 1)
     assert {key.split("/")[1] for key in files(store)} == {new.body.name}
 
 
 def test_what_a_killed_one_left_is_swept_and_a_whole_one_is_not(store: LocalDirectory) -> None:
-    whole, half = spread(store, 1), spread(store, 1)
+    whole = spread(store, 1)
+    half = spread(store, 1)
     store.delete(half.key)
     upload = store.upload(f"logical/{half.body.name}/000009.copy.gz", estimate=0)  # and one on its way
     upload.write(b"x")
@@ -114,7 +116,8 @@ def test_a_marker_that_was_being_written_when_its_backup_was_killed_is_swept(sto
 
 
 def test_an_attempt_that_failed_takes_its_own_away_and_nothing_that_counts(store: LocalDirectory) -> None:
-    whole, half = spread(store, 1), spread(store, 1)
+    whole = spread(store, 1)
+    half = spread(store, 1)
     store.delete(half.key)
     for made in (whole, half):
         discard(store, made.body.id, f"logical/{made.body.name}")

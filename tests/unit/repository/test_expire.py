@@ -31,7 +31,9 @@ __all__ = ["store"]
 
 
 def test_retention_keeps_what_the_rules_say_and_deletes_the_rest_whole(store: LocalDirectory) -> None:
-    old, middle, new = add(store, 60), add(store, 20), add(store, 1)
+    old = add(store, 60)
+    middle = add(store, 20)
+    new = add(store, 1)
     let_open(store, old, KEY, Kek.of(b"n" * 32))
     done = expire.retain(store, [KEY], Retention(days=2), SYSTEM)
     assert (done.deleted, done.kept, done.frozen) == ((old.body.id,), 2, None)
@@ -54,7 +56,8 @@ def announced_ago(store: LocalDirectory, hours: float) -> None:
 
 
 def test_what_goes_is_announced_first_and_stays_whole_while_it_waits(store: LocalDirectory) -> None:
-    old, _ = add(store, 60), add(store, 1)
+    old = add(store, 60)
+    _ = add(store, 1)
     rules = Retention(days=1, grace_hours=24)
     for _ in range(2):
         done = expire.retain(store, [KEY], rules, SYSTEM)
@@ -69,7 +72,8 @@ def test_what_goes_is_announced_first_and_stays_whole_while_it_waits(store: Loca
 
 
 def test_a_rule_or_a_pin_that_keeps_it_again_takes_the_announcement_back(store: LocalDirectory) -> None:
-    old, _ = add(store, 60), add(store, 1)
+    old = add(store, 60)
+    _ = add(store, 1)
     rules = Retention(days=1, grace_hours=24)
     for kept in (replace(rules, days=90), replace(rules, pinned=(old.body.id,)), replace(rules, dry_run=True)):
         expire.retain(store, [KEY], rules, SYSTEM)
@@ -82,7 +86,9 @@ def test_a_rule_or_a_pin_that_keeps_it_again_takes_the_announcement_back(store: 
 
 
 def test_a_pin_by_the_record_s_name_holds(store: LocalDirectory) -> None:
-    pinned, old, _ = add(store, 60, resource="nightly-1"), add(store, 50, resource="nightly-2"), add(store, 1)
+    pinned = add(store, 60, resource="nightly-1")
+    old = add(store, 50, resource="nightly-2")
+    _ = add(store, 1)
     assert expire.retain(store, [KEY], Retention(days=1, pinned=("nightly-1",)), SYSTEM).deleted == (old.body.id,)
     assert pinned.body.id in ids(store)
 
@@ -101,7 +107,8 @@ def test_each_schedule_announces_its_own(store: LocalDirectory) -> None:
 
 def test_nothing_goes_while_another_cluster_keeps_its_backups_here(store: LocalDirectory) -> None:
     """A replica cluster may have its source's name, namespace and store, and has its system identifier."""
-    old, _ = add(store, 60, key=None), add(store, 1, key=None)
+    old = add(store, 60, key=None)
+    _ = add(store, 1, key=None)
 
     def job(uid: str, **task: Any) -> Result:
         cluster = ClusterIdentity(namespace="prod", name="orders", uid=uid, system_identifier=SYSTEM)
@@ -120,7 +127,8 @@ def test_nothing_goes_while_another_cluster_keeps_its_backups_here(store: LocalD
 
 
 def test_a_dry_run_deletes_nothing_and_says_what_would_go(store: LocalDirectory) -> None:
-    old, _ = add(store, 60), add(store, 1)
+    old = add(store, 60)
+    _ = add(store, 1)
     before = files(store)
     done = expire.retain(store, [KEY], Retention(days=1, dry_run=True), SYSTEM)
     assert (done.deleted, done.kept, list(done.waiting)) == ((), 2, [old.body.file])
@@ -129,7 +137,8 @@ def test_a_dry_run_deletes_nothing_and_says_what_would_go(store: LocalDirectory)
 
 @pytest.mark.parametrize("harm", ["cut", "gone", "forged"])
 def test_a_damaged_newest_backup_does_not_push_out_the_last_good_one(store: LocalDirectory, harm: str) -> None:
-    good, bad = add(store, 60), add(store, 40)
+    good = add(store, 60)
+    bad = add(store, 40)
     path = Path(store.address) / bad.body.object.path
     if harm == "cut":
         path.write_bytes(path.read_bytes()[:-1])
@@ -150,8 +159,10 @@ def test_a_store_that_refuses_one_request_does_not_have_the_newest_backup_delete
     store: LocalDirectory, monkeypatch: pytest.MonkeyPatch, reason: Reason
 ) -> None:
     """Whichever request it is: what can't be read is not known to be bad."""
-    older, newest = add(store, 60), add(store, 1)
-    original, asked = store.get, [0]
+    older = add(store, 60)
+    newest = add(store, 1)
+    original = store.get
+    asked = [0]
 
     def get(key: str) -> bytes | None:
         asked[0] += 1
@@ -200,7 +211,8 @@ def test_with_a_key_that_only_writes_its_own_are_counted(store: LocalDirectory) 
 
 
 def test_one_that_no_key_opens_is_not_the_last_good_one(store: LocalDirectory) -> None:
-    real, _ = add(store, 2), add(store, 1, key=None)
+    real = add(store, 2)
+    _ = add(store, 1, key=None)
     with pytest.raises(Refused) as error:
         expire.delete(store, [real.body.id], [KEY], allow_last_good=False)
     assert error.value.reason == "LastGoodBackup"
@@ -214,7 +226,8 @@ def test_so_many_at_once_and_no_more(store: LocalDirectory, monkeypatch: pytest.
 
 
 def test_the_last_good_one_is_not_deleted_unasked(store: LocalDirectory) -> None:
-    one, two = add(store, 2), add(store, 1)
+    one = add(store, 2)
+    two = add(store, 1)
     path = Path(store.address) / one.body.object.path
     path.write_bytes(b"")
     with pytest.raises(Refused) as error:
@@ -233,7 +246,9 @@ def test_a_backup_of_an_older_key_is_no_reason_to_delete_it(store: LocalDirector
 
 def test_a_deletion_that_died_is_taken_back_once_the_backup_is_kept(store: LocalDirectory) -> None:
     """With its tombstone the backup's loss would pass for a deletion, and nothing could build on it."""
-    pinned, begun, _ = add(store, 60), add(store, 2), add(store, 1)
+    pinned = add(store, 60)
+    begun = add(store, 2)
+    _ = add(store, 1)
     for manifest in (pinned, begun):
         store.put(catalog.tombstone_key(manifest), manifest.raw)
     yesterday = time.time() - 86400

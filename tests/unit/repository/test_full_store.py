@@ -21,7 +21,8 @@ from tests.unit.support.stored_backups import KEY, add, ids
 
 @pytest.fixture(params=["ext4", "xfs"])
 def volume(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Path]:
-    image, place = tmp_path / "image", tmp_path / "volume"
+    image = tmp_path / "image"
+    place = tmp_path / "volume"
     place.mkdir()
     image.touch()
     os.truncate(image, 300 << 20)
@@ -48,7 +49,8 @@ def fill_up(store: LocalDirectory, volume: Path) -> None:
 
 def test_a_backup_is_deleted_from_a_volume_without_a_free_block(volume: Path) -> None:
     store = LocalDirectory(LocalStore(path=str(volume), prefix="store"))
-    old, new = add(store, 2), add(store, 1)
+    old = add(store, 2)
+    new = add(store, 1)
     fill_up(store, volume)
     assert expire.delete(store, [old.body.id], [KEY], allow_last_good=False) == (old.body.id,)
     assert ids(store) == [new.body.id]

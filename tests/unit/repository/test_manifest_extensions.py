@@ -30,7 +30,8 @@ def test_it_is_read_and_proven(store: LocalDirectory, key: Kek | None) -> None:
     assert (listed.next_xid, listed.summaries, listed.architecture) == (XID, TOLD, "arm64")
     assert manifest_reader.open_manifest(store, listed, [KEY]).body == made.body
 
-    outer, more = json.loads(made.raw), {"next_xid": 7, "later": "a field of another program"}
+    outer = json.loads(made.raw)
+    more = {"next_xid": 7, "later": "a field of another program"}
     outer["more"]["body"] = more
     with pytest.raises(Corrupt, match="changed after it was written"):
         FullManifest.parse(canonical(outer), where=made.key)

@@ -16,7 +16,8 @@ def pieces(data, size):
 def test_only_the_same_bytes_match(monkeypatch, size):
     monkeypatch.setattr(parallel_sha256, "SEGMENT", 4)
     monkeypatch.setattr(parallel_sha256, "MAX_STATES", 8)
-    data, digest = bytes(range(size)), CheckpointedSha256()
+    data = bytes(range(size))
+    digest = CheckpointedSha256()
     for piece in pieces(data, 7):
         digest.update(piece)
 

@@ -34,7 +34,8 @@ def test_instances_and_jobs_have_the_role() -> None:
 
 
 def test_an_annotation_that_was_taken_back_goes() -> None:
-    before, now = accounts(blueprint(serviceAccountAnnotations=ROLE)), accounts(blueprint())
+    before = accounts(blueprint(serviceAccountAnnotations=ROLE))
+    now = accounts(blueprint())
     for name in before:
         assert is_there(now[name], before[name]), "others may annotate it, too"
         assert has_stale_annotations(now[name], before[name])
@@ -44,7 +45,8 @@ def test_an_annotation_that_was_taken_back_goes() -> None:
 
 
 def test_pods_are_made_anew_for_another_role_and_not_for_none() -> None:
-    plain, role = blueprint(), blueprint(serviceAccountAnnotations=ROLE)
+    plain = blueprint()
+    role = blueprint(serviceAccountAnnotations=ROLE)
     assert pod_hash(plain, "orders-1") != pod_hash(role, "orders-1")
     assert pod_hash(plain, "orders-1") == pod_hash(blueprint(serviceAccountAnnotations={}), "orders-1")
 

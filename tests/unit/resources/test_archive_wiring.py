@@ -175,7 +175,8 @@ def test_while_the_key_is_refused_a_cluster_does_not_begin_to_archive() -> None:
 
 def test_who_reads_the_archive_has_its_earlier_keys_and_who_reads_another_store_has_not() -> None:
     b = blueprint({**ARCHIVE, "stores": [*ARCHIVE["stores"], {"name": "far", "s3": S3}]})
-    old, new = EncryptionKeyRef(name="old", key="key"), EncryptionKeyRef(name="new", key="key")
+    old = EncryptionKeyRef(name="old", key="key")
+    new = EncryptionKeyRef(name="new", key="key")
     status = b.cluster.status.model_copy(update={"archive_keys": [new, old]})
     cluster = b.cluster.model_copy(update={"status": status})
     main, far = b.cluster.spec.backup.stores if b.cluster.spec.backup else ()
@@ -315,7 +316,8 @@ def test_the_condition(told: Archive | None, status: str, reason: str) -> None:
 def test_an_archive_that_needs_a_restart(pending, lacks_secrets, error, reason, held) -> None:
     w = world(3, archives=True)
     w.settle()
-    facts, archive = w.facts(), Archive(error=error, reason=error)
+    facts = w.facts()
+    archive = Archive(error=error, reason=error)
     instances = tuple(
         replace(
             i,

@@ -110,7 +110,8 @@ def test_pods_are_restricted_spread_and_never_taken_for_instances() -> None:
     template = made()["Deployment", "orders-pooler-rw"]["spec"]["template"]
     assert names.CLUSTER_LABEL not in template["metadata"]["labels"]
     assert not names.selector("orders").items() <= template["metadata"]["labels"].items()
-    spec, (container,) = template["spec"], template["spec"]["containers"]
+    spec = template["spec"]
+    (container,) = template["spec"]["containers"]
     assert spec["securityContext"]["runAsNonRoot"]
     assert spec["securityContext"]["seccompProfile"] == {"type": "RuntimeDefault"}
     assert container["securityContext"] == {
@@ -247,7 +248,9 @@ def test_the_objects_are_plain_data() -> None:
 
 
 async def test_files_that_could_not_be_read_again_are_tried_again(tmp_path: Path) -> None:
-    file, failures, read = tmp_path / "pgbouncer.ini", [Unavailable("no answer within 2 s")], list[str]()
+    file = tmp_path / "pgbouncer.ini"
+    failures = [Unavailable("no answer within 2 s")]
+    read = list[str]()
 
     async def reload() -> None:
         if failures:

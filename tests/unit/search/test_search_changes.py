@@ -82,7 +82,8 @@ def failed(status, kind, reason=""):
 
 
 def test_results_are_sorted_without_the_content_of_documents():
-    documents, rejected = [Document(name, b"{}") for name in "abc"], {}
+    documents = [Document(name, b"{}") for name in "abc"]
+    rejected = {}
     invalid = failed(400, "parse", "failed to parse field [size] of type [long]. Preview: 'secret'")
     items = [{"delete": {"status": 404}}, failed(429, "busy"), invalid]
     assert _sort_results(documents, items, rejected, {}, skip_newer=False) == [documents[1]]

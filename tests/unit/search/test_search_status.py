@@ -14,7 +14,8 @@ SLOT = LogicalSlot(
 
 
 def test_lag_and_warnings_last_until_the_index_is_current():
-    found, start = manifest("SearchIndex"), datetime(2026, 3, 1, tzinfo=UTC)
+    found = manifest("SearchIndex")
+    start = datetime(2026, 3, 1, tzinfo=UTC)
 
     def after(seconds, report, **more):
         status = found["status"] = next_status(
@@ -42,7 +43,8 @@ def test_lag_and_warnings_last_until_the_index_is_current():
 
 
 def test_only_an_unchanged_ready_index_stays_ready_during_hibernation():
-    found, now = manifest("SearchIndex"), datetime(2026, 3, 1, tzinfo=UTC)
+    found = manifest("SearchIndex")
+    now = datetime(2026, 3, 1, tzinfo=UTC)
     hibernated = Observed(obstacle=Verdict(Readiness.WORKING, "ClusterHibernated", ""))
     streaming = Observed(report=Report("Streaming", lag_seconds=0), slot=SLOT)
     steps = [(1, hibernated, "Working"), (1, streaming, "Streaming"), *[(1, hibernated, "Ready")] * 2]

@@ -107,7 +107,8 @@ def schedule(**spec: Any) -> Object:
 def backup(days_ago: int, *, of: str | None = "nightly", where: str = "near", **status: Any) -> Object:
     """A complete one, whose id is `id<days_ago>aa`."""
     made = NOW - timedelta(days=days_ago)
-    chosen, at = f"id{days_ago}aa", f"{made:%Y-%m-%dT%H:%M:%SZ}"
+    chosen = f"id{days_ago}aa"
+    at = f"{made:%Y-%m-%dT%H:%M:%SZ}"
     status = {
         "phase": "Complete", "id": chosen, "backupName": f"backup-{made:%Y-%m-%dT%H:%M:%S}.000Z-{chosen}.sql.gz",
         "finishedAt": at, "store": store(where), "folder": f"prod/orders-{SYSTEM}", "systemIdentifier": SYSTEM,

@@ -36,7 +36,9 @@ class Api:
     """One Lease; `before` runs ahead of the next write."""
 
     def __init__(self, state: LeaseState) -> None:
-        self.version, self.before, self.down = 10, lambda: None, False
+        self.version = 10
+        self.before = lambda: None
+        self.down = False
         self.write(state, "t0")
 
     def write(self, state: LeaseState, renewed: str) -> None:
@@ -61,7 +63,8 @@ class Api:
     async def replace(self, obj: dict[str, Any], **_: object) -> dict[str, Any]:
         if self.down:
             raise Unavailable("no API server")
-        before, self.before = self.before, lambda: None
+        before = self.before
+        self.before = lambda: None
         before()
         if obj["metadata"]["resourceVersion"] != self.object["metadata"]["resourceVersion"]:
             raise Conflict("changed", status=409, reason="Conflict")
@@ -92,7 +95,9 @@ class Postgres(FakeServer):
     is_primary = False
 
     def __init__(self, lsn: int) -> None:
-        self.lsn, self.cut, self.readers = lsn, False, True
+        self.lsn = lsn
+        self.cut = False
+        self.readers = True
         self.replayed = lsn
 
     async def status(self, **_: object) -> Any:
@@ -114,7 +119,8 @@ class Herd:
     """B and C; A is gone. `now` is the clock of both."""
 
     def __init__(self, monkeypatch: pytest.MonkeyPatch, state: LeaseState, **lsn: int) -> None:
-        self.now, self.api = 1000 * SECOND, Api(state)
+        self.now = 1000 * SECOND
+        self.api = Api(state)
         for module in (ballots, candidate, instance, leases, voting):
             monkeypatch.setattr(module, "boottime", lambda: self.now)
         self.members = {m.instance: self._member(m, lsn.get(name, WAL)) for name, m in (("b", B), ("c", C))}

@@ -47,7 +47,8 @@ def add(
     name = BackupName(finished, names.new_id())
     path = f"logical/{name.file(compressed=True, encrypted=key is not None)}"
     if more.get("physical"):  # only its manifest is real
-        path, more = f"physical/{name.id}/map.json.zst{'.enc' if key else ''}", {**more, "file": str(name)}
+        path = f"physical/{name.id}/map.json.zst{'.enc' if key else ''}"
+        more = {**more, "file": str(name)}
     dek = Dek.generate() if key else None
     encryption = Encryption(suite=SUITE, dek=dek.id, slots=(key.wrap(dek),)) if key and dek else None
     context = object_context(origin=ORIGIN, backup_id=name.id, path=path, codec="gzip")

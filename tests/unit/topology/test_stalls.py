@@ -8,7 +8,8 @@ from tests.topology.servers import MemoryJournal
 
 
 async def test_retries_back_off_unless_the_inputs_change(monkeypatch):
-    journal, now = MemoryJournal(), 0.0
+    journal = MemoryJournal()
+    now = 0.0
     monkeypatch.setattr(stalls, "time", SimpleNamespace(time=lambda: now))
     for minutes in (2, 4, 8, 16, 32, 60, 60):
         await journal.begin(Operation("rebalance"))

@@ -15,7 +15,8 @@ from matriarch.undo.listing.ranking import rank
 
 
 def commit(second: int, table: str = "t", rows: int = 1) -> ListedTransaction:
-    time, tables = f"2026-03-01T02:00:{second:02}.000000Z", (TableChanges(table=table, updated=rows),)
+    time = f"2026-03-01T02:00:{second:02}.000000Z"
+    tables = (TableChanges(table=table, updated=rows),)
     return ListedTransaction(
         id=second, committed=time, until=time, lsn=f"0/{second}", database="app", rows=rows, tables=tables
     )

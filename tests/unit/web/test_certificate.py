@@ -65,7 +65,8 @@ async def _met(tls: Tls, authority: str, host: str | None) -> str:
 @pytest.mark.parametrize("host", ["localhost", None])
 async def test_new_connections_get_the_newest(tmp_path: Path, host: str | None) -> None:
     """As a mounted Secret changes."""
-    tls, source = Tls(), mounted_certificate(tmp_path)
+    tls = Tls()
+    source = mounted_certificate(tmp_path)
     data = renew_if_due(NOTHING, HOSTS, NOW) or {}
     seen = []
     for _ in range(2):

@@ -71,7 +71,8 @@ def explain_no_quorum(
     instance: Instance, lease: LeaseState, ballots: Sequence[Ballot], ineligible: dict[Member, str]
 ) -> str:
     """Explain why there is no quorum, with each voter's response and when the silent voters were last heard from."""
-    by_member, now = {b.member: b for b in ballots}, boottime()
+    by_member = {b.member: b for b in ballots}
+    now = boottime()
     replies = []
     for m in lease.voters:
         if (ballot := by_member.get(m)) is not None:

@@ -120,7 +120,8 @@ async def run_election(instance: Instance) -> ElectionResult | None:
         ElectionDeferred: there is no quorum, or another attempt overtook this one.
         Unavailable: the API server or PostgreSQL does not respond.
     """
-    known, early = _lease_for_early_prevote(instance), None
+    known = _lease_for_early_prevote(instance)
+    early = None
     reading = asyncio.create_task(_read(instance))
     try:
         if known is not None:
@@ -268,7 +269,9 @@ async def acquire_lease(
     `others` is the number of other voters that promised. `last_heartbeat` is when any voter that promised last heard
     the old primary, in local boot time.
     """
-    lease, me, config = base.state, instance.me, instance.config
+    lease = base.state
+    me = instance.me
+    config = instance.config
     assert me is not None
     too_few_voters = config is not None and not config.required and others < lease.k
     take_over = lease_changes.taken_over if others or not too_few_voters else lease_changes.taken_over_alone

@@ -78,7 +78,8 @@ class Leases:
         Raises:
             ValueError: its state cannot be parsed.
         """
-        read, known = lease_codec.from_manifest(manifest), self.state
+        read = lease_codec.from_manifest(manifest)
+        known = self.state
         if known is not None:
             late = self._newest is not None and _version(read) < _version(self._newest)
             # resourceVersions go back when etcd is restored, so the state's own counters take precedence.
@@ -94,7 +95,9 @@ class Leases:
             self.keep(read.state)
         if not self.fresh:
             self.read_since = boottime()
-        self.state, self.fresh, self._newest = read.state, True, read
+        self.state = read.state
+        self.fresh = True
+        self._newest = read
         if known is None or without_wal_positions(read.state) != without_wal_positions(known):
             self.changed.set()
         if lasting and self.on_change is not None:
@@ -143,7 +146,8 @@ class Leases:
             version = manifest["metadata"]["resourceVersion"]
             if version.isdecimal() and int(version) < before:
                 # etcd was restored. Reset the version tracking, or renewals would be ignored for a long time.
-                self._newest, self._quorum_write_base = None, 0
+                self._newest = None
+                self._quorum_write_base = 0
             self.observe(manifest)
             read = lease_codec.from_manifest(manifest)
         except ValueError as e:

@@ -21,7 +21,10 @@ from matriarch.decide.ha.lease import LeaseState
 
 log = logging.getLogger(__name__)
 
-CALM, ALONE, ASYNC, FOLLOW = 10.0, 0.4, 2.0, 2.0
+CALM = 10.0
+ALONE = 0.4
+ASYNC = 2.0
+FOLLOW = 2.0
 PROMOTION = 10 * SECOND
 """A promotion that takes longer than this (ns) has much WAL to replay, or is hung."""
 
@@ -91,7 +94,8 @@ def _renewal_due_soon(instance: Instance) -> bool:
 
 async def keep_renewing(instance: Instance) -> None:
     """Renew the Lease for the life of the agent. Do nothing while this instance is not the holder."""
-    last, responsive_at = 0, boottime()
+    last = 0
+    responsive_at = boottime()
     while True:
         await next_tick(2 if _renewal_due_soon(instance) else 5)
         if instance.server_role in ("primary", "standby") or instance.busy or not instance.is_holder:

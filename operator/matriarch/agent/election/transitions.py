@@ -19,7 +19,8 @@ log = logging.getLogger("matriarch.transition")
 def log_transition(instance: Instance, event: str) -> None:
     """Log one transition. Call this after the change has taken effect and before any other process learns of it."""
     lease = instance.lease
-    before, instance.transitions.last_role = instance.transitions.last_role, instance.server_role
+    before = instance.transitions.last_role
+    instance.transitions.last_role = instance.server_role
     if lease is None or instance.me is None:
         return  # not a member yet
     instance.transitions.count += 1

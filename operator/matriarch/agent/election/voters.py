@@ -46,9 +46,12 @@ class Voters:
         leads: Callable[[LeaseState], bool],
         change: Callable[[Callable[[LeaseState], LeaseState]], Awaitable[None]],
     ) -> None:
-        self.instance, self.record, self.fork = instance, record, fork
+        self.instance = instance
+        self.record = record
+        self.fork = fork
         self.names = names  # the synchronous_standby_names last set
-        self._is_leading, self._change = leads, change
+        self._is_leading = leads
+        self._change = change
         self._absent_since: dict[Member, int] = {}
         self._quorum_retry_at = 0
         self.consumers = LogicalConsumers(instance, instance.lease) if instance.lease else None
@@ -62,7 +65,8 @@ class Voters:
         process invalidates it, only voters in both the Lease and `synchronous_standby_names` extend the fencing
         deadline.
         """
-        instance, lease = self.instance, self.instance.lease
+        instance = self.instance
+        lease = self.instance.lease
         if lease is None or lease.mode != "quorum" or instance.leases.settled:
             return
         rule = parse_names(await instance.server.quorum.standby_names())
@@ -72,7 +76,9 @@ class Voters:
 
     async def reconcile(self, senders: list[WalSender]) -> None:
         """Apply the next voter change, or finish an interrupted one. Called once per round."""
-        instance, lease, config = self.instance, self.instance.lease, self.instance.config
+        instance = self.instance
+        lease = self.instance.lease
+        config = self.instance.config
         assert lease is not None
         assert config is not None
         self.gapless |= self._gapless_standbys(senders)
@@ -168,7 +174,8 @@ class Voters:
                 return
             if not instance.is_holder:
                 return
-            old, new = list(map(str, lease.voters)), [str(v) for v in change.voters if v in self.gapless]
+            old = list(map(str, lease.voters))
+            new = [str(v) for v in change.voters if v in self.gapless]
             if change.mode == "quorum" and len(new) < change.k:
                 raise Unavailable(
                     f"only {len(new)} of the {change.k} required voters have caught up with the current timeline"
@@ -230,7 +237,8 @@ class Voters:
 
     async def _restore_lease_guard(self) -> None:
         """Return to the fencing rule that the Lease defines, once no write of unknown outcome is pending."""
-        instance, lease = self.instance, self.instance.lease
+        instance = self.instance
+        lease = self.instance.lease
         if not instance.leases.settled:
             return  # the change may have been applied, or still be; the next round resolves that first
         instance.fencing.guard_override = None
@@ -263,7 +271,8 @@ class Voters:
         return render_names(lease.k, named) if len(named) >= lease.k else None
 
     def _alone_names(self) -> str:
-        lease, config = self.instance.lease, self.instance.config
+        lease = self.instance.lease
+        config = self.instance.config
         assert lease is not None
         assert config is not None
         return standby_names(lease, config.desired_quorum)
@@ -282,7 +291,8 @@ class Voters:
         With `durability: preferred`, the next round continues without voters once too few are left
         (`decide/ha/voters.py`).
         """
-        lease, config = self.instance.lease, self.instance.config
+        lease = self.instance.lease
+        config = self.instance.config
         if lease is None or config is None or lease.mode != "quorum" or config.required:
             return latest
         # A voter that is being removed gets longer, because its volume is deleted once the primary continues alone.

@@ -47,7 +47,8 @@ async def _recheck_lease(instance: Instance) -> None:
     """Close the gate, and then read the Lease. If this instance has lost it, the normal path deposes the server."""
     if instance.gate.state == "open" and instance.server_role == "primary" and instance.config and instance.lease:
         log.warning("the node's clock jumped; clients are blocked until the Lease is read again")
-        instance.gate.state, instance.gate.reason = "closed", "the node's clock jumped"
+        instance.gate.state = "closed"
+        instance.gate.reason = "the node's clock jumped"
         await apply_config(instance, standby_names(instance.lease, instance.config.desired_quorum), gate="waits")
         await instance.server.following.end_client_sessions()
     await instance.leases.read(wait=1.0)

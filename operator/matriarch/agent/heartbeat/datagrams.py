@@ -20,7 +20,9 @@ MAX_NAME = 127  # maximum length of an instance name or incarnation
 _MAGIC = b"MHB1"
 _HEADER = struct.Struct("!4sBB8sQ8sQQQQQ")
 _TAG_BYTES = 32
-_GRANTED, _NO_VOTERS, _STEPPED_DOWN = 1, 2, 4
+_GRANTED = 1
+_NO_VOTERS = 2
+_STEPPED_DOWN = 4
 
 
 class Kind(IntEnum):
@@ -89,7 +91,8 @@ def decode(raw: bytes, keys: Sequence[bytes], context: Context) -> tuple[Packet,
     """Return the packet and the key that its sender used, or None if it is not authentic or is malformed."""
     if not _HEADER.size + _TAG_BYTES <= len(raw) <= MAX_PACKET:
         return None
-    body, tag = raw[:-_TAG_BYTES], raw[-_TAG_BYTES:]
+    body = raw[:-_TAG_BYTES]
+    tag = raw[-_TAG_BYTES:]
     key = next((k for k in keys if hmac.compare_digest(tag, context.tag(k, body))), None)
     if key is None:
         return None

@@ -95,7 +95,8 @@ class FailureDetector:
 
     def apply(self, state: HeartbeatState, now: int) -> None:
         """Apply the agent's state. It is in force when this returns."""
-        before, self._state = self._state, state
+        before = self._state
+        self._state = state
         for instance, address in state.addresses.items():
             if instance != state.me.instance:
                 self._peers.setdefault(instance, Peer(instance)).address = address
@@ -178,7 +179,8 @@ class FailureDetector:
             # (`HeartbeatClient.in_force`).
             extends_lease = packet.epoch == self._granted_epoch and now < (self._granted_until or 0)
             self.changed = self.changed or not extends_lease
-            self._granted_until, self._granted_epoch = now + T_FENCE, packet.epoch
+            self._granted_until = now + T_FENCE
+            self._granted_epoch = packet.epoch
         return [OutgoingPacket(self._packet(state, Kind.ANSWER, peer, granted=granted), address, key)]
 
     def view(self, sequence: int) -> HeartbeatView:
@@ -245,12 +247,14 @@ class FailureDetector:
         if state is None or not self.enforces_deadline:
             return
         until = entitled_until(state.voters, state.k, self._answered, state.lease_renewed, by_lease=state.by_lease)
-        before, self.deadline = self.deadline, next_deadline(self.deadline, state.epoch, until)
+        before = self.deadline
+        self.deadline = next_deadline(self.deadline, state.epoch, until)
         if before is None or before.at <= now:
             self.changed = True  # a new primary is waiting for its first deadline in the future
 
     def _accept_session(self, peer: Peer, packet: Packet) -> None:
-        peer.session, peer.number = packet.session, 0
+        peer.session = packet.session
+        peer.number = 0
         peer.accepted_at = self._number
 
     def _challenge(
@@ -267,7 +271,8 @@ class FailureDetector:
         news = packet.promised > peer.promised or packet.fenced > peer.fenced or packet.epoch > peer.epoch
         back = peer.heard is None or peer.missed > 0
         self.changed = self.changed or news or back
-        peer.heard, peer.missed = now, 0
+        peer.heard = now
+        peer.missed = 0
         peer.promised = max(peer.promised, packet.promised)
         peer.fenced = max(peer.fenced, packet.fenced)
         peer.stepped_down = packet.stepped_down

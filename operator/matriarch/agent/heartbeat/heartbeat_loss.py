@@ -28,16 +28,19 @@ class NodeProbe:
     """Probe the node of a silent primary once a second, until it fails to respond."""
 
     def __init__(self, instance: Instance, port: int = PORT) -> None:
-        self._instance, self._port = instance, port
+        self._instance = instance
+        self._port = port
         self._valid_until = 0
         self._failed_for = 0  # identifies the period of silence in which a probe failed
 
     async def primary_is_starved(self) -> bool:
         instance = self._instance
-        lease, liveness = instance.lease, instance.leader_liveness()
+        lease = instance.lease
+        liveness = instance.leader_liveness()
         if lease is None or lease.holder is None or liveness.suspected_at == self._failed_for:
             return False
-        peer, address = instance.peer(lease.holder.instance), instance.addresses.get(lease.holder.instance)
+        peer = instance.peer(lease.holder.instance)
+        address = instance.addresses.get(lease.holder.instance)
         heard = peer.heard or 0 if peer is not None and peer.epoch >= lease.epoch else 0
         if address is None or not may_be_starved(liveness, lease, heard=heard, stall_timeout=instance.timeouts.stall):
             return False
@@ -60,7 +63,8 @@ async def _completes_handshake(address: str, port: int) -> bool:
 
 async def only_beats_are_lost(instance: Instance) -> bool:
     """Return whether WAL still arrives from a silent primary. False at once if it was ever heard in this epoch."""
-    lease, liveness = instance.lease, instance.leader_liveness()
+    lease = instance.lease
+    liveness = instance.leader_liveness()
     if (
         lease is None
         or lease.mode != "quorum"

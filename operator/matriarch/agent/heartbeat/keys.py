@@ -35,7 +35,9 @@ class HeartbeatKeys:
         if len(key) != BYTES:
             return f"{self._path} contains {len(key)} bytes instead of {BYTES}"
         if key != self._current:
-            self._former, self._current, self._changed = self._current, key, now
+            self._former = self._current
+            self._current = key
+            self._changed = now
         return ""
 
     def accepted(self, now: int) -> tuple[bytes, ...]:

@@ -76,7 +76,9 @@ class Heartbeat:
 
     def __init__(self, settings: Settings, console: Console) -> None:
         now = boottime()
-        self._console, self._context, self._port = console, settings.context, int(settings.port)
+        self._console = console
+        self._context = settings.context
+        self._port = int(settings.port)
         self._selector = selectors.DefaultSelector()
         self._keys = HeartbeatKeys(settings.key)
         self._read_keys(now)
@@ -150,7 +152,8 @@ class Heartbeat:
         view = view_fields(self._detector.view(self._sequence), now)
         for peer in view["peers"]:
             if peer["instance"] == self._presence.instance:
-                peer["presence"], peer["closed_at"] = self._presence.state, self._presence.closed_at
+                peer["presence"] = self._presence.state
+                peer["closed_at"] = self._presence.closed_at
         self._agent.send(view)
 
     def _receive(self) -> None:
@@ -195,7 +198,8 @@ class Heartbeat:
         if self._agent is not None:
             self._control.close(self._agent, "a newer agent connected")
         connection.shrink_send_buffer()
-        self._agent, self._sequence = connection, 0
+        self._agent = connection
+        self._sequence = 0
         self._notify_agent(boottime())
 
     def _serve(self, connection: Connection, message: dict[str, Any]) -> None:

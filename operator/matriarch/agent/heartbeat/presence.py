@@ -48,8 +48,11 @@ class Presence:
         clock: Callable[[], int],
         port: int = PORT,
     ) -> None:
-        self._selector, self._port = selector, port
-        self._heard, self._changed, self._clock = heard, changed, clock
+        self._selector = selector
+        self._port = port
+        self._heard = heard
+        self._changed = changed
+        self._clock = clock
         self.instance = ""
         self.state: State = "unknown"
         self.closed_at: int | None = None
@@ -67,8 +70,11 @@ class Presence:
             return
         self._close_held()
         self._close_attempt()
-        self.instance, self._address = instance, address
-        self.closed_at, self._refusals, self._next = None, 0, 0
+        self.instance = instance
+        self._address = address
+        self.closed_at = None
+        self._refusals = 0
+        self._next = 0
         self._set("unknown")
 
     def renew(self) -> None:
@@ -109,7 +115,8 @@ class Presence:
             self._connected(now)
 
     def _attempt_finished(self) -> None:
-        attempt, now = self._attempt, self._clock()
+        attempt = self._attempt
+        now = self._clock()
         if attempt is None:
             return
         code = attempt.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR)
@@ -119,14 +126,16 @@ class Presence:
             self._connected(now)
 
     def _connected(self, now: int) -> None:
-        attempt, self._attempt = self._attempt, None
+        attempt = self._attempt
+        self._attempt = None
         if attempt is None:
             return
         self._unregister(attempt)
         self._close_held()
         self._held = attempt
         self._selector.register(attempt, selectors.EVENT_READ, self._readable)
-        self._refusals, self._next = 0, now + _RENEW
+        self._refusals = 0
+        self._next = now + _RENEW
         self._set("connected")
 
     def _failed(self, now: int, *, refused: bool) -> None:
@@ -146,15 +155,18 @@ class Presence:
         if not refused:
             self._refusals = 0
         elif self._refusals == 0:
-            self._refusals, self._refused_at = 1, now
+            self._refusals = 1
+            self._refused_at = now
             self._next = now + _SOON[1]
         elif (self._heard() or 0) > self._refused_at:
-            self._refusals, self._refused_at = 1, now
+            self._refusals = 1
+            self._refused_at = now
         else:
             self._set("refused")
 
     def _readable(self) -> None:
-        held, now = self._held, self._clock()
+        held = self._held
+        now = self._clock()
         if held is None:
             return
         by_kernel = True

@@ -51,7 +51,8 @@ class Console:
 
     def close(self) -> None:
         """Close the connection. PgBouncer abandons a PAUSE that is still pending on it."""
-        streams, self._streams = self._streams, None
+        streams = self._streams
+        self._streams = None
         if streams is not None:
             streams[1].close()
 
@@ -120,7 +121,8 @@ def _startup(database: str) -> bytes:
 
 def _columns(body: bytes) -> list[str]:
     (count,) = struct.unpack_from("!h", body)
-    names, at = [], 2
+    names = []
+    at = 2
     for _ in range(count):
         end = body.index(0, at)
         names.append(body[at:end].decode())
@@ -130,7 +132,8 @@ def _columns(body: bytes) -> list[str]:
 
 def _values(body: bytes) -> list[str]:
     (count,) = struct.unpack_from("!h", body)
-    values, at = [], 2
+    values = []
+    at = 2
     for _ in range(count):
         (length,) = struct.unpack_from("!i", body, at)
         at += 4

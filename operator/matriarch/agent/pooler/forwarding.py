@@ -43,7 +43,10 @@ class Forwarding:
         self, mounted: Path, socket: Path, relay: Relay, connect: Callable[[float], Awaitable[Sentinel]]
     ) -> None:
         self.settings = relay.folder / "routed.ini"
-        self._mounted, self._socket, self._relay, self._connect = mounted, socket, relay, connect
+        self._mounted = mounted
+        self._socket = socket
+        self._relay = relay
+        self._connect = connect
         self._console = Console(socket)
         self._route: Route | None = None
         self._route_changed = asyncio.Event()
@@ -182,7 +185,8 @@ class Forwarding:
         self._entries = entries
 
     def _write_settings(self, entries: dict[str, Destination]) -> None:
-        mounted, relay = self._mounted.read_text(), self._relay
+        mounted = self._mounted.read_text()
+        relay = self._relay
         self.settings.write_text(with_databases(mounted, entries, str(relay.folder), read_only=relay.read_only))
 
 

@@ -32,7 +32,9 @@ class Relay:
 
     def __init__(self, program: str, folder: Path, output: int, *, read_only: bool) -> None:
         self.folder = folder
-        self._program, self._output, self.read_only = program, output, read_only
+        self._program = program
+        self._output = output
+        self.read_only = read_only
         self._process: asyncio.subprocess.Process | None = None
         self._route: Route | None = None
         self._remote: Remote | None = None
@@ -66,7 +68,8 @@ class Relay:
         """Raise Refused unless the other side accepts this client's login."""
         if self._remote is None or client not in self._logins:
             raise Refused(f"role {client} has clients, but no password in the Import's spec.passwords")
-        remote, (user, password) = self._remote, self._logins[client]
+        remote = self._remote
+        user, password = self._logins[client]
         tls = {"sslmode": remote.sslmode} | ({"sslrootcert": self._ca_file} if remote.verifies else {})
         try:
             session = await connect(
@@ -93,14 +96,16 @@ class Relay:
             self._logins = {route.owner: (remote.user, remote.password)}
         if self.read_only:
             server["connect_query"] = SET_READ_ONLY
-        users, ca = self.folder / "relay-users.txt", self.folder / "relay-ca.crt"
+        users = self.folder / "relay-users.txt"
+        ca = self.folder / "relay-ca.crt"
         self._ca_file = str(ca) if route.ca else PUBLIC_CAS
         ca.write_text(route.ca)
         users.write_text("".join(f"{quote(name)} {quote(login[1])}\n" for name, login in self._logins.items()))
         (self.folder / "relay.ini").write_text(
             render_relay(server, str(self.folder), str(users), remote.sslmode, self._ca_file)
         )
-        self._route, self._remote = route, remote
+        self._route = route
+        self._remote = remote
 
     async def _start(self) -> None:
         settings = self.folder / "relay.ini"

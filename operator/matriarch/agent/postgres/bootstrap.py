@@ -172,14 +172,16 @@ async def _ensure_database(
     The creation is recorded in a comment on the backup role, so the record is part of every clone and backup. Data from
     earlier releases has no such comment, and `opened` decides instead.
     """
-    note, former = f"{_MADE}{database}", ""
+    note = f"{_MADE}{database}"
+    former = ""
     noted = await session.fetchval(
         "SELECT shobj_description(oid, 'pg_authid') FROM pg_roles WHERE rolname = $1", BACKUP_ROLE
     )
     exists = bool(await session.fetchval("SELECT true FROM pg_database WHERE datname = $1", database))
     if not exists and noted != note and not (noted is None and opened):
         await session.execute(f"CREATE DATABASE {quote(database)} OWNER {quote(owner)}")
-        exists, other = True, (noted or "").removeprefix(_MADE)
+        exists = True
+        other = (noted or "").removeprefix(_MADE)
         if await session.fetchval("SELECT true FROM pg_database WHERE datname = $1", other):
             former = other
     if noted != note:

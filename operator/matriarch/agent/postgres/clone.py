@@ -62,7 +62,8 @@ def _replace_links_with_copies(folder: Path) -> None:
     pg_rewind truncates a file that the source also has before it fetches it, and with it every link. If a checkpoint on
     the source removes that segment meanwhile, only a copy still has the WAL.
     """
-    deadline, copy = time.monotonic() + _COPY_SECONDS, folder / "copy"
+    deadline = time.monotonic() + _COPY_SECONDS
+    copy = folder / "copy"
     written = [name for name in sorted(_segments(folder)) if _is_written(folder / name)]
     for name in written[: shutil.disk_usage(folder).free // 3 // SEGMENT_SIZE]:
         if time.monotonic() > deadline:
@@ -379,7 +380,8 @@ class Cloning:
 
     async def _wait_until_replay_is_idle(self, timeout: float) -> None:
         """Wait until all local WAL has been replayed. The standby may never accept connections (see `waldump`)."""
-        end, before = asyncio.get_running_loop().time() + timeout, None
+        end = asyncio.get_running_loop().time() + timeout
+        before = None
         while self._handle.postmaster() is not None:
             awaited = self._waldump.awaited_segment()
             if awaited is not None and awaited == before:

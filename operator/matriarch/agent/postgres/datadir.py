@@ -150,7 +150,9 @@ class DataDirectory:
     def complete_renames(self) -> None:
         files.remove_tree(self.sibling("new"))
         files.remove_tree(self.sibling("wal"))  # left by an unfinished rewind
-        ready, old, marker = self.sibling("ready"), self.sibling("old"), self.sibling("rewinding")
+        ready = self.sibling("ready")
+        old = self.sibling("old")
+        marker = self.sibling("rewinding")
         if ready.exists():
             if self._handle.paths.pgdata.exists():
                 files.remove_tree(old)

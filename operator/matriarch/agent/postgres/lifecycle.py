@@ -199,7 +199,8 @@ class Lifecycle:
 
     async def wait_until_exited(self, timeout: float) -> bool:
         """Wait up to `timeout` seconds for a stopping server to exit, and return whether it did."""
-        process, end = self._handle.process, asyncio.get_running_loop().time() + timeout
+        process = self._handle.process
+        end = asyncio.get_running_loop().time() + timeout
         while process is not None and not await self._handle.wait_for_exit(process, _EXIT_POLL):
             if asyncio.get_running_loop().time() >= end:
                 return False
@@ -273,7 +274,8 @@ class Lifecycle:
 
         They must cover what the data directory contains and, on a standby, the primary's values in `control`.
         """
-        held, shared = await self._datadir.required_limits(), control.critical if control is not None else {}
+        held = await self._datadir.required_limits()
+        shared = control.critical if control is not None else {}
         return {name: max(held.get(name, 0), shared.get(name, 0)) for name in {*held, *shared}}
 
     def _forget_foreign_histories(self, control: ControlData, line: tuple[Switch, ...]) -> None:
@@ -349,7 +351,8 @@ class Lifecycle:
         The files are not fsynced, because every start rewrites them.
         """
         assert self._handle.settings is not None
-        gate, closed = self._handle.settings.gate, self._handle.paths.pgdata / CLOSED
+        gate = self._handle.settings.gate
+        closed = self._handle.paths.pgdata / CLOSED
         library_enforces = self.gate_holds_clients()  # the library enforces the gate instead of pg_hba.conf
         # A restore also checks this file before it replaces any data.
         needs_gate_file = gate == "closed" or (library_enforces and gate != "open")

@@ -58,7 +58,8 @@ class RestoredData:
         self._handle.stream = None
 
     def _swap_in(self, restore: str) -> None:
-        waiting, kept = self._datadir.sibling(RESTORED + restore), self._datadir.sibling(BEFORE + restore)
+        waiting = self._datadir.sibling(RESTORED + restore)
+        kept = self._datadir.sibling(BEFORE + restore)
         if _mark(waiting) != restore:
             raise Refused(f"{waiting} does not contain the complete data of Restore {restore}", reason="NoRestoredData")
         if self._handle.paths.pgdata.exists():

@@ -160,7 +160,8 @@ class Sessions:
         return (await self.fetch(what, query, *args, timeout=timeout))[0]
 
     async def close(self) -> None:
-        kept, self._persistent = self._persistent, None
+        kept = self._persistent
+        self._persistent = None
         if kept is not None and not kept.is_closed():
             with suppress(*_ERRORS):
                 async with asyncio.timeout(0.2):

@@ -163,7 +163,8 @@ class StatusQueries:
         return self._static[1]
 
     async def _status_of(self, row: asyncpg.Record, static: asyncpg.Record) -> ServerStatus:
-        received, replayed = row["received"], row["replayed"] or 0
+        received = row["received"]
+        replayed = row["replayed"] or 0
         return ServerStatus(
             in_recovery=row["in_recovery"],
             timeline=await self._timeline_of(row),

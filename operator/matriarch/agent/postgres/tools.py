@@ -64,7 +64,8 @@ async def run(
     if process.stdin is not None:
         process.stdin.write(stdin.encode())
         process.stdin.close()
-    out, err = bytearray(), bytearray()
+    out = bytearray()
+    err = bytearray()
     try:
         async with asyncio.timeout(timeout), asyncio.TaskGroup() as group:
             group.create_task(_collect(process.stdout, out, None, None))

@@ -42,7 +42,8 @@ class WalDump:
         WAL, whereas during replay it is running or in disk I/O.
         """
         for pid in self._handle.children(processes.is_startup):
-            process, wanted = processes.read_process(pid), processes.wanted_segment(processes.title(pid))
+            process = processes.read_process(pid)
+            wanted = processes.wanted_segment(processes.title(pid))
             if process is not None and process.state == "S" and wanted:
                 return pid, wanted
         return None
@@ -58,7 +59,8 @@ class WalDump:
         if control is None or not control.minimum_recovery_end:
             return None
         async with files.ends_within(timeout, "the end of the local WAL was not found"):
-            before, read = 1, 0
+            before = 1
+            read = 0
             while before <= _FURTHEST:
                 found = await files.in_thread(DISK, wal_files.segments_around, self._handle.pg_wal, wanted, before)
                 if len(found) == read:

@@ -71,16 +71,19 @@ class Canary:
         if instance.server_role != "primary" or not instance.is_holder:
             self._primary_since = now
             return False
-        clients, stopping = instance.gate.state == "open", instance.postgres.stopping > 0
+        clients = instance.gate.state == "open"
+        stopping = instance.postgres.stopping > 0
         return canary.is_watched(clients=clients, stopping=stopping, primary_for=now - self._primary_since)
 
     async def react(self, poll: CanaryPoll, *, out_of_ids: bool = False) -> None:
         """Update the status after a poll, and stop a primary that has stalled for too long."""
-        instance, lease = self._instance, self._instance.lease
+        instance = self._instance
+        lease = self._instance.lease
         assert lease is not None
         self._timers = canary.advance(self._timers, poll)
         self._recent.append(poll.commit or poll.login)
-        stalled, cause = self._timers.longest, canary.stall_cause(poll)
+        stalled = self._timers.longest
+        cause = canary.stall_cause(poll)
         stalls = canary.recent_stalls(lease.stall, time.time() - stalled / SECOND)
         limit = canary.stall_limit(instance.timeouts.stall, stalls)
 
@@ -136,4 +139,5 @@ class Canary:
             self._probe.close()
         self._probe, self._timers, self._successor_since = None, StallTimers(), None
         self._recent.clear()
-        self._instance.primary.slow_cause, self._instance.primary.stuck_reason = None, ""
+        self._instance.primary.slow_cause = None
+        self._instance.primary.stuck_reason = ""

@@ -65,7 +65,8 @@ class CanaryProbe:
                 session.close()
 
     def _start_login(self, now: int) -> None:
-        self._login_at, self._login_failed = now, True
+        self._login_at = now
+        self._login_failed = True
         with contextlib.suppress(OSError):
             self._new = self._server.queries.canary()
 
@@ -83,14 +84,16 @@ class CanaryProbe:
     def _collect_new(self, *, replace_kept: bool) -> bool:
         if self._new is None or (succeeded := self._new.outcome()) is None:
             return False
-        session, self._new = self._new, None
+        session = self._new
+        self._new = None
         self._login_failed = not succeeded and session.pid is None
         if not succeeded or session.pid is None or not replace_kept:
             session.close()
             # A server that has no free connection cannot be tested any further without a kept session.
             return succeeded and (session.pid is not None or self._kept is None)
         self.close()
-        self._kept, self.out_of_ids = session, session.out_of_ids
+        self._kept = session
+        self.out_of_ids = session.out_of_ids
         session.repeat()
         return True
 

@@ -48,7 +48,8 @@ class CascadedReplicas:
 
     def readable(self, senders: Iterable[WalSender]) -> frozenset[str]:
         """Return the cascading replicas that can serve reads now. `senders` are this primary's WAL senders."""
-        instance, now = self._instance, boottime()
+        instance = self._instance
+        now = boottime()
         config = instance.config
         if config is None or not config.cascading:
             instance.primary.relayed_lsns = {}
@@ -79,7 +80,8 @@ class CascadedReplicas:
         )
 
     def _follows(self, replica: relay.Cascading) -> bool:
-        lease, status = self._instance.lease, self._instance.postgres.status
+        lease = self._instance.lease
+        status = self._instance.postgres.status
         if lease is None or status is None:
             return False
         return relay.follows(replica, epoch=lease.epoch, timeline=status.timeline, through=self._upstreams)
@@ -88,11 +90,10 @@ class CascadedReplicas:
         await asyncio.gather(*(self._poll_one(name) for name in names))
 
     async def _poll_one(self, name: str) -> None:
-        instance, at = self._instance, boottime()
-        address, flushed = (
-            instance.addresses.get(name),
-            instance.postgres.status.flushed_lsn if instance.postgres.status else 0,
-        )
+        instance = self._instance
+        at = boottime()
+        address = instance.addresses.get(name)
+        flushed = instance.postgres.status.flushed_lsn if instance.postgres.status else 0
         try:
             response = await instance.peers.get(name, "/v1/status")
             status = relay.Cascading(

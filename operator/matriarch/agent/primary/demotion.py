@@ -99,7 +99,8 @@ async def handle_postgres_exit(instance: Instance, status: int | None) -> None:
         if was_primary and mode == "quorum" and enough_voters(instance):
             await fence(instance, "PostgreSQL exited" + ("" if status is None else f" with status {status}"))
             return
-        instance.gate.state, instance.gate.reason = "closed", "PostgreSQL is restarting"
+        instance.gate.state = "closed"
+        instance.gate.reason = "PostgreSQL is restarting"
         if not await kill_postgres(instance):
             raise MatriarchError("PostgreSQL processes cannot be killed; they are blocked on disk I/O")
         if was_primary:
@@ -116,7 +117,8 @@ def enough_voters(instance: Instance) -> bool:
 
 async def depose(instance: Instance) -> None:
     """Kill PostgreSQL at once, whatever is in progress, because another instance holds the Lease."""
-    instance.gate.state, instance.gate.reason = "closed", "another instance is the primary"
+    instance.gate.state = "closed"
+    instance.gate.reason = "another instance is the primary"
     instance.leases.authority = 0
     if not await kill_postgres(instance):
         raise MatriarchError(
@@ -135,10 +137,13 @@ async def stop(instance: Instance, why: str, *, timeout: float) -> None:
     was_primary = instance.server_role in ("primary", "starting") and instance.postgres.started_as_primary
     if was_primary:
         instance.leases.authority = 0
-        instance.gate.state, instance.gate.reason = "closed", why
+        instance.gate.state = "closed"
+        instance.gate.reason = why
     if not await instance.server.lifecycle.stop("fast", timeout=timeout) and not await kill_postgres(instance):
         raise MatriarchError("PostgreSQL processes cannot be killed; they are blocked on disk I/O")
-    instance.server_role, instance.postgres.status, instance.standby.following = "stopped", None, None
+    instance.server_role = "stopped"
+    instance.postgres.status = None
+    instance.standby.following = None
     if was_primary:
         await instance.disarm()
 
@@ -162,7 +167,8 @@ async def fence(instance: Instance, why: str) -> None:
             return  # deposed or reclaimed in the meantime, so that epoch is over
         await _persist_fence(instance, lease.epoch, written)
         await _report_fenced(instance)
-        instance.report.state, instance.report.reason = "fenced", why
+        instance.report.state = "fenced"
+        instance.report.reason = why
 
 
 async def _persist_fence(
@@ -174,7 +180,8 @@ async def _persist_fence(
     and the caller waits for its last processes.
     """
     instance.leases.authority = 0
-    instance.gate.state, instance.gate.reason = "closed", "fenced"
+    instance.gate.state = "closed"
+    instance.gate.reason = "fenced"
     # Both steps must finish before "fenced" is reported. Their order does not matter, because the fence on disk only
     # forbids this member to resume by itself.
     written = written or asyncio.create_task(_write_fence(instance, epoch))
@@ -188,7 +195,8 @@ async def _persist_fence(
     if not gone:
         await stop_heartbeats(instance)
         raise MatriarchError("PostgreSQL cannot be killed, so the fence is not reported; the fencing deadline applies")
-    instance.fencing.fenced_epoch, instance.server_role = epoch, "stopped"
+    instance.fencing.fenced_epoch = epoch
+    instance.server_role = "stopped"
     log_transition(instance, "fence")
     instance.election.quiet_since = boottime()
 
@@ -244,7 +252,8 @@ async def switchover_candidates(instance: Instance, lease: LeaseState) -> list[M
 
 async def check_switchover_target(instance: Instance, to: str) -> Member:
     """Return the voter `to` if it is a valid switchover target, or raise Refused. This changes nothing."""
-    lease, me = instance.lease, instance.me
+    lease = instance.lease
+    me = instance.me
     if lease is not None and lease.mode == "follow" and instance.is_holder:
         return await role_changes.check_designation_target(instance, to)
     if lease is None or not instance.is_holder or instance.server_role != "primary":
@@ -288,7 +297,8 @@ async def await_replay(instance: Instance, target: Member) -> None:
             raise Refused(f"{target.instance} is not streaming; wait until it is", reason="NotStreaming")
         now = clock()
         if not upto or now - since >= REPLAYED_WITHIN:
-            since, upto = now, sender.sent_lsn
+            since = now
+            upto = sender.sent_lsn
         if sender.replay_lsn >= upto:
             return
         if now >= end:
@@ -406,7 +416,8 @@ async def _fast_stop(instance: Instance, target: Member) -> bool:
     others: list[int] = []
     with contextlib.suppress(MatriarchError):
         others = [s.pid for s in await instance.server.queries.replication() if s.application_name != str(target)]
-    instance.gate.state, instance.gate.reason = "closed", "switchover"
+    instance.gate.state = "closed"
+    instance.gate.reason = "switchover"
     return await instance.server.lifecycle.stop("fast", timeout=STOP_WAIT, late=others, final=True)
 
 

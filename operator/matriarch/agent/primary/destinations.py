@@ -42,7 +42,8 @@ class ReadableReplicas:
 
     def readable(self, senders: Iterable[WalSender]) -> frozenset[str]:
         """Return the names of the replicas that can serve reads now."""
-        config, addresses = self._instance.config, self._instance.addresses
+        config = self._instance.config
+        addresses = self._instance.addresses
         assert config is not None
         streaming = {
             (m.instance, addresses[m.instance])
@@ -90,8 +91,10 @@ class Destinations:
         leads: Callable[[LeaseState], bool],
         due: Callable[[str, float], bool],
     ) -> None:
-        self.instance, self.routing = instance, routing
-        self._is_leading, self._due = leads, due
+        self.instance = instance
+        self.routing = routing
+        self._is_leading = leads
+        self._due = due
         self._readable = ReadableReplicas(instance)
         self._relayed = CascadedReplicas(instance)
         self._routed: tuple[frozenset[str], frozenset[str]] | None = None
@@ -114,13 +117,16 @@ class Destinations:
         await self._label()
 
     def _readers(self, senders: list[WalSender]) -> tuple[frozenset[str], frozenset[str]]:
-        replicas, now = self._readable.readable(senders) | self._relayed.readable(senders), boottime()
-        all_readers, busy = replicas | {self.instance.env.instance}, self.instance.routing.busy(now)
+        replicas = self._readable.readable(senders) | self._relayed.readable(senders)
+        now = boottime()
+        all_readers = replicas | {self.instance.env.instance}
+        busy = self.instance.routing.busy(now)
         self._joined = read_endpoints(self._joined, all_readers, now=now, busy=busy)
         return replicas, self._joined.members
 
     async def wait_for_pending_write(self) -> None:
-        routing, self.routing = self.routing, None
+        routing = self.routing
+        self.routing = None
         if routing is not None:
             await asyncio.wait([routing])  # has a timeout, and must finish before the newer write that follows
 

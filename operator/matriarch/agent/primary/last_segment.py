@@ -23,7 +23,8 @@ FILL_WAIT = 3.0
 async def prepare(instance: Instance, lease: LeaseState, target: Member) -> None:
     """Fill or switch the segment, and wait until the relevant replicas have flushed it. Errors are ignored."""
     with contextlib.suppress(MatriarchError):
-        status, senders = await instance.poll_postgres(), await instance.server.queries.replication()
+        status = await instance.poll_postgres()
+        senders = await instance.server.queries.replication()
         if status is None or instance.config is None or instance.server_role != "primary":
             return
         if instance.volume.space.state != "ok":  # without free space for another segment, PostgreSQL would crash
@@ -33,7 +34,8 @@ async def prepare(instance: Instance, lease: LeaseState, target: Member) -> None
             await _fill(instance, target, status.flushed_lsn)
         elif begins_segment(lease, streams, flushed=status.flushed_lsn, strangers=len(streams) < len(senders)):
             await instance.server.quorum.switch_segment()
-            record, names = await instance.server.quorum.write_record(), [str(s.member) for s in streams]
+            record = await instance.server.quorum.write_record()
+            names = [str(s.member) for s in streams]
             await instance.server.quorum.confirm_flushed(record, names, len(names), timeout=BEGIN_WAIT)
 
 
@@ -43,7 +45,8 @@ async def _fill(instance: Instance, target: Member, at: int) -> None:
     The filler is written in small pieces, because commits wait behind each one.
     """
     clock = asyncio.get_running_loop().time
-    end, late = end_of_segment(at + SPARED), clock() + FILL_WAIT
+    end = end_of_segment(at + SPARED)
+    late = clock() + FILL_WAIT
     while (size := filler(end - at)) and clock() < late:
         written = await instance.server.quorum.write_filler(size, timeout=late - clock())
         if written is None:

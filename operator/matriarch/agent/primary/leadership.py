@@ -75,7 +75,8 @@ class Leadership:
         names: str | None = None,
         routing: asyncio.Task[None] | None = None,
     ) -> None:
-        self.instance, self.gate_not_before = instance, gate_not_before
+        self.instance = instance
+        self.gate_not_before = gate_not_before
         self.bootstrapped = False
         self._begun = boottime()
         self._segment_switches = 0
@@ -92,7 +93,8 @@ class Leadership:
         self.instance.fencing.guard_override = (
             None  # left from a change in an older epoch, whose write can no longer be applied
         )
-        self.instance.gate.state, self.instance.gate.reason = "closed", "PostgreSQL has just become primary"
+        self.instance.gate.state = "closed"
+        self.instance.gate.reason = "PostgreSQL has just become primary"
 
     def _is_leading(self, lease: LeaseState) -> bool:
         """Return whether this instance still holds the Lease. A higher epoch of its own is a reclaim and counts too."""
@@ -124,10 +126,12 @@ class Leadership:
     async def tick(self) -> float:
         """Run one round of duties, and return the seconds until the next. Failures become warnings and are retried."""
         instance = self.instance
-        lease, config = instance.lease, instance.config
+        lease = instance.lease
+        config = instance.config
         if lease is None or config is None or not self._is_leading(lease):
             return TICK
-        instance.report.state, instance.report.reason = "running", ""
+        instance.report.state = "running"
+        instance.report.reason = ""
         if lease.mode != "alone" and instance.gate.state == "open" and not instance.fencing.enforced:
             await self._attempt("fence", instance.arm())
         if lease.mode == "quorum" and instance.gate.state != "open":
@@ -211,7 +215,9 @@ class Leadership:
 
     async def _bootstrap(self) -> None:
         """Create or update the roles, the database and its owner, on each start and when a password changes."""
-        instance, lease, config = self.instance, self.instance.lease, self.instance.config
+        instance = self.instance
+        lease = self.instance.lease
+        config = self.instance.config
         assert lease is not None
         assert config is not None
         password, superuser = _passwords(config)
@@ -235,7 +241,8 @@ class Leadership:
             )
             log.warning("%s", message)
             instance.primary.bootstrap_warnings = (message,)
-        self.bootstrapped, self._passwords = True, (password, superuser)
+        self.bootstrapped = True
+        self._passwords = (password, superuser)
 
     def _has_other_passwords(self, config: ClusterConfig) -> bool:
         """Return whether the mounted passwords differ from those last set.
@@ -285,7 +292,9 @@ class Leadership:
 
     async def try_open_gate(self) -> None:
         """Open the gate once nothing that a client could read can be lost, and no previous primary serves reads."""
-        instance, lease, config = self.instance, self.instance.lease, self.instance.config
+        instance = self.instance
+        lease = self.instance.lease
+        config = self.instance.config
         assert lease is not None
         assert config is not None
         if lease.mode == "quorum":
@@ -349,7 +358,8 @@ class Leadership:
             self.voters.names = None
             await instance.server.quorum.narrow_standby_names(rule)
         await apply_config(instance, standby_names(lease, config.desired_quorum), gate="open")
-        instance.gate.state, instance.gate.reason = "open", ""
+        instance.gate.state = "open"
+        instance.gate.reason = ""
         self._opened = boottime()
         log.info(
             "accepting clients at epoch %d, %d ms after PostgreSQL became primary",
@@ -399,7 +409,8 @@ class Leadership:
 
     def _stays_alone(self) -> bool:
         """Return whether the Lease is in mode `quorum` although the spec asks for this instance only."""
-        config, lease = self.instance.config, self.instance.lease
+        config = self.instance.config
+        lease = self.instance.lease
         if config is None or lease is None or lease.mode != "quorum":
             return False
         return config.instances == (self.instance.env.instance,)

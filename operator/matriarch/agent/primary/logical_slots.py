@@ -71,7 +71,8 @@ class LogicalConsumers:
         self._used |= set(wanted)
         self._number = min(self._number, len(wanted))
         await self._instance.server.logical.set_standby_slots([slot_name(m.instance) for m in wanted], timeout=2.0)
-        self._present, self._known = wanted, True
+        self._present = wanted
+        self._known = True
 
 
 async def await_copies(instance: Instance, target: Member) -> None:

@@ -74,7 +74,8 @@ class Holder:
 
     async def start_primary(self) -> float:
         instance = self._instance
-        lease, config = instance.lease, instance.config
+        lease = instance.lease
+        config = instance.config
         assert lease is not None
         assert config is not None
         async with instance.control:
@@ -82,8 +83,10 @@ class Holder:
                 return 0.0
             names = standby_names(lease, config.desired_quorum)
             await apply_before_start(instance, names, gate="waits")
-            instance.server_role, instance.postgres.started_as_primary = "starting", True
-            instance.report.state, instance.report.reason = "starting", "recovers"
+            instance.server_role = "starting"
+            instance.postgres.started_as_primary = True
+            instance.report.state = "starting"
+            instance.report.reason = "recovers"
             try:
                 await instance.server.lifecycle.start_primary(timeout=START_WAIT)
             except Unavailable as e:
@@ -159,7 +162,8 @@ class Holder:
         instance = self._instance
         begun = boottime()
         async with instance.control:
-            lease, config = instance.lease, instance.config
+            lease = instance.lease
+            config = instance.config
             assert config is not None
             if lease is None or lease.promoting is None or not instance.is_holder:
                 return 0.0
@@ -193,8 +197,10 @@ class Holder:
             if promotion is None:
                 await routing
                 return 0.0
-            instance.server_role, instance.postgres.started_as_primary = "primary", True
-            instance.standby.following, instance.fencing.heartbeats_stopped = None, False
+            instance.server_role = "primary"
+            instance.postgres.started_as_primary = True
+            instance.standby.following = None
+            instance.fencing.heartbeats_stopped = False
             log_transition(instance, "promote")
         log.info(
             "promoted to timeline %d at %X: %d ms to prepare, %d ms to promote",

@@ -124,7 +124,8 @@ async def drain_clients(instance: Instance, others: int) -> None:
 
     See `decide.instance.routing`.
     """
-    routing, ended = instance.routing, boottime()
+    routing = instance.routing
+    ended = boottime()
     while True:
         now = boottime()
         facts = instance_routing.ShutdownFacts(

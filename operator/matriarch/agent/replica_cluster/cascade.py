@@ -14,7 +14,8 @@ from matriarch.decide.ha.lease import LeaseState
 from matriarch.decide.ha.member import Member
 from matriarch.postgres.conninfo import STREAM_ROLE, slot_name
 
-EVERY, ROUTES_EVERY = 2 * SECOND, 30 * SECOND
+EVERY = 2 * SECOND
+ROUTES_EVERY = 30 * SECOND
 
 
 class Cascade:
@@ -33,7 +34,8 @@ class Cascade:
             await self._duties(lease)
 
     async def _duties(self, lease: LeaseState) -> None:
-        instance, config = self._instance, self._instance.config
+        instance = self._instance
+        config = self._instance.config
         assert config is not None
         own = instance.env.instance
         try:
@@ -55,7 +57,8 @@ class Cascade:
 
     async def _route(self, lease: LeaseState, readers: list[str]) -> None:
         """Update the Services. `-rw` is empty, so a writing client fails when it connects, not at its first write."""
-        instance, config = self._instance, self._instance.config
+        instance = self._instance
+        config = self._instance.config
         assert config is not None
         addresses = {**instance.addresses, instance.env.instance: instance.env.pod_ip}
         wanted = (lease.epoch, tuple(readers), tuple(sorted(addresses.items())))

@@ -70,7 +70,8 @@ async def promote_if_requested(instance: Instance, status: ServerStatus, archive
     Raises Unavailable if the outcome of the swap is unknown or a call got no response. The next iteration resolves
     that.
     """
-    lease, config = instance.lease, instance.config
+    lease = instance.lease
+    config = instance.config
     instance.report.site.pop("promotion", None)
     instance.report.site.pop("message", None)
     if lease is None or config is None or config.replica is None or not instance.config_read.fresh:
@@ -90,7 +91,8 @@ async def promote_if_requested(instance: Instance, status: ServerStatus, archive
             instance.report.site |= {"promotion": found.kind, "message": f"{found.why}{full}".rstrip(".")}
         return False
     heard = await _promised(instance)
-    env, before = instance.env, instance.config_read.version
+    env = instance.env
+    before = instance.config_read.version
     manifest = await instance.kube.get("ConfigMap", env.namespace, f"{env.cluster}-config")
     if manifest is not None and instance.config_read.version == before:  # otherwise the watch delivered a newer one
         config_reader.adopt_config(instance, manifest)
@@ -158,7 +160,8 @@ class Demotion:
 
     @property
     def due(self) -> bool:
-        instance, lease = self._instance, self._instance.lease
+        instance = self._instance
+        lease = self._instance.lease
         config = instance.config
         if lease is None or config is None or config.replica is None or not instance.config_read.fresh:
             return False
@@ -186,7 +189,8 @@ class Demotion:
             raise
 
     async def _carry_out(self) -> None:
-        instance, lease = self._instance, self._instance.lease
+        instance = self._instance
+        lease = self._instance.lease
         assert lease is not None
         await self._check_source(lease)
         await self._check_logical_slots()
@@ -241,7 +245,8 @@ class Demotion:
 
         An unreachable source does not block the demotion, as it may still be starting.
         """
-        instance, config = self._instance, self._instance.config
+        instance = self._instance
+        config = self._instance.config
         assert config is not None
         assert config.replica is not None
         instance.report.site.clear()
@@ -320,11 +325,15 @@ class Demotion:
 
         Raises Unavailable if the shutdown was not clean. The next start then recovers, and this instance stays primary.
         """
-        instance, env = self._instance, self._instance.env
-        instance.gate.state, instance.gate.reason = "closed", "this cluster is becoming a replica cluster"
+        instance = self._instance
+        env = self._instance.env
+        instance.gate.state = "closed"
+        instance.gate.reason = "this cluster is becoming a replica cluster"
         if not await instance.server.lifecycle.stop("fast", timeout=STOP_WAIT):
             await instance.supervisor.kill_others(5.0)
-        instance.server_role, instance.postgres.status, instance.standby.following = "stopped", None, None
+        instance.server_role = "stopped"
+        instance.postgres.status = None
+        instance.standby.following = None
         control = await instance.server.datadir.control_data()
         lease = instance.lease
         if control is None or control.state != "shut down" or lease is None:
@@ -435,7 +444,8 @@ async def _claim_designation(instance: Instance) -> None:
     """Become the designated primary if it is this instance's turn. An intervening renewal fails the swap."""
     standbys = await _standbys(instance)
     base = await instance.leases.read(wait=2.0)  # this also picks up the latest renewal
-    me, config = instance.me, instance.config
+    me = instance.me
+    config = instance.config
     if me is None or config is None:
         return
     facts = designation.DesignationFacts(me, base.state, _renewal_age(instance), standbys, dict(config.priorities))

@@ -88,7 +88,8 @@ class SourceArchive:
     @property
     def problem(self) -> str:
         """Why no WAL comes from the archive. Empty if the reader has merely reached its end."""
-        report, config = self.last_report, self._instance.config
+        report = self.last_report
+        config = self._instance.config
         if report is None or config is None:
             return "the reader of the source's archive is not responding yet"
         if report.gap:
@@ -101,7 +102,8 @@ class SourceArchive:
 
     def source(self) -> SourceStatus | None:
         """Return the source's status according to its archive, or None if it is not known yet."""
-        report, system = self.last_report, self._instance.postgres.system_identifier
+        report = self.last_report
+        system = self._instance.postgres.system_identifier
         if report is None or not report.timeline or not system:
             return None
         return SourceStatus(system, report.timeline, tuple(Switch(*s) for s in report.line))
@@ -149,7 +151,8 @@ class SourceArchive:
 
     def _should_run(self) -> bool:
         """Return whether the reader should run: only on the instance that follows the source, and once it has data."""
-        instance, lease = self._instance, self._instance.lease
+        instance = self._instance
+        lease = self._instance.lease
         if (
             lease is None
             or lease.mode != "follow"
@@ -160,7 +163,9 @@ class SourceArchive:
         return instance.is_holder or (lease.holder is None and lease.bootstrap == instance.env.instance)
 
     async def _stop(self) -> None:
-        process, self._process, self._report = self._process, None, None
+        process = self._process
+        self._process = None
+        self._report = None
         if process is not None and process.returncode is None:
             with contextlib.suppress(ProcessLookupError):
                 process.kill()
@@ -192,12 +197,14 @@ class SourceArchive:
         streams = status.receiver is not None and status.receiver.status == "streaming"
         now = time.monotonic()
         self._promotion_requested_at = self._promotion_requested_at or now
-        report, since = self.last_report, now - self._promotion_requested_at
+        report = self.last_report
+        since = now - self._promotion_requested_at
         if report is None:
             return archive_follower.promotion_wait_reason(
                 archive_follower.FollowerProgress(streams, since, failing=since)
             )
-        source_status, ended = self.source(), report.ended
+        source_status = self.source()
+        ended = report.ended
         found = (
             verdict(status.position, lease, source_status, source_status.system_identifier).kind
             if source_status is not None

@@ -117,7 +117,8 @@ class SourceFollower:
         self._not_consistent_since = 0
         streaming = status.receiver is not None and status.receiver.status == "streaming"
         await apply_config(instance, UNSATISFIABLE, gate=await guard_standby(instance, "open"))
-        instance.report.state, instance.report.reason = "running", ""
+        instance.report.state = "running"
+        instance.report.reason = ""
         await self._cascade.reconcile(lease)
         if await self._stop_if_restart_needed():  # before a promotion, which would wait for the paused replay forever
             return 0.0
@@ -177,9 +178,11 @@ class SourceFollower:
 
     def _is_stuck(self, status: ServerStatus) -> bool:
         """Return True once per `STUCK_AFTER` while the archive has a newer timeline and replay makes no progress."""
-        source_status, now = self.archive.source(), boottime()
+        source_status = self.archive.source()
+        now = boottime()
         if status.replayed_lsn != self._replayed or source_status is None or source_status.timeline == status.timeline:
-            self._replayed, self._moved = status.replayed_lsn, now
+            self._replayed = status.replayed_lsn
+            self._moved = now
         if now - self._moved < STUCK_AFTER:
             return False
         self._moved = now
@@ -197,13 +200,16 @@ class SourceFollower:
 
     async def _poll_source(self) -> None:
         try:
-            self._source_status, self._error = await self._identify(), ""
+            self._source_status = await self._identify()
+            self._error = ""
         except MatriarchError as e:
-            self._source_status, self._error = None, str(e)
+            self._source_status = None
+            self._error = str(e)
 
     async def _identify(self) -> source.SourceStatus:
         """Return the source's status from the server, or else from its archive. Raises Unavailable."""
-        self._by_archive, server_error = False, ""
+        self._by_archive = False
+        server_error = ""
         if self._config().host:
             try:
                 found = await self._instance.server.source.identify(self.upstream())
@@ -225,7 +231,8 @@ class SourceFollower:
         """Attach a clone that cannot become consistent without an upstream. Attaching destroys no data."""
         instance = self._instance
         self._not_consistent_since = self._not_consistent_since or boottime()
-        instance.report.state, instance.report.reason = "starting", self._error or "not consistent yet"
+        instance.report.state = "starting"
+        instance.report.reason = self._error or "not consistent yet"
         if (
             boottime() - self._not_consistent_since > 5 * SECOND
             and instance.standby.following != self.key
@@ -235,7 +242,8 @@ class SourceFollower:
         return 0.5
 
     async def _decide(self, lease: LeaseState) -> float:
-        instance, source_status = self._instance, self._source_status
+        instance = self._instance
+        source_status = self._source_status
         if source_status is None:
             return 0.5
         assert instance.config is not None
@@ -321,13 +329,16 @@ class SourceFollower:
 
         Raises Unavailable, and an interrupted clone starts over.
         """
-        instance, lease = self._instance, self._instance.lease
+        instance = self._instance
+        lease = self._instance.lease
         assert lease is not None
         by_archive = not await self._source_is_available(lease)
         if instance.server_role != "stopped":
             await self._stop()
         host = self.archive.name if by_archive else self._config().host
-        instance.busy, instance.report.state, instance.report.reason = "cloning", "cloning", f"cloning {host}"
+        instance.busy = "cloning"
+        instance.report.state = "cloning"
+        instance.report.reason = f"cloning {host}"
         try:
             if not rewinds:
                 made = instance.files.renew_incarnation(instance.env.claim_uid)
@@ -364,7 +375,8 @@ class SourceFollower:
 
     async def record_copy(self) -> None:
         """Record the first instance's completed clone in the Lease as epoch 1. Raises Unavailable."""
-        instance, me = self._instance, self._instance.me
+        instance = self._instance
+        me = self._instance.me
         source_status = await self._identify()
         if me is None or source_status.system_identifier != instance.postgres.system_identifier:
             raise Unavailable(
@@ -388,7 +400,8 @@ class SourceFollower:
             if self._rewinds.failed:  # the source will never allow a rewind
                 await self.clone()
             return
-        instance.busy, instance.report.state = "rewinding", "rewinding"
+        instance.busy = "rewinding"
+        instance.report.state = "rewinding"
         try:
             await self._stop()
             result = await instance.server.cloning.rewind(self.upstream())
@@ -407,7 +420,9 @@ class SourceFollower:
                 stopped = await instance.server.lifecycle.stop("fast", timeout=30.0)
                 if not stopped and not await instance.supervisor.kill_others(5.0):
                     raise MatriarchError("PostgreSQL processes cannot be killed; they are blocked on disk I/O")
-                instance.server_role, instance.postgres.status, instance.standby.following = "stopped", None, None
+                instance.server_role = "stopped"
+                instance.postgres.status = None
+                instance.standby.following = None
 
     def _progress(self, progress: CloneProgress) -> None:
         share = min(100, 100 * progress.done_bytes // max(progress.total_bytes, 1))
@@ -419,7 +434,8 @@ class SourceFollower:
         This instance then clones from that one, which has the WAL that a clone from the archive would still have to
         replay.
         """
-        lease, own = self._instance.lease, self._instance.env.instance
+        lease = self._instance.lease
+        own = self._instance.env.instance
         if lease is not None and lease.holder is not None and lease.holder.instance != own:
             raise Unavailable(f"{lease.holder.instance} is now the designated primary; the clone is cancelled")
         self._progress(progress)
@@ -427,7 +443,8 @@ class SourceFollower:
     # --- status -------------------------------------------------------------------------------------------------
 
     def _report(self, status: ServerStatus, *, streaming: bool, replays: bool) -> None:
-        standby, report = self._instance.standby, self.archive.last_report
+        standby = self._instance.standby
+        report = self.archive.last_report
         idle_until = (report.idle_until if report is not None else None) or 0.0
         if streaming or status.replayed_lsn != self._last_arrival[0] or idle_until > standby.source_idle_until:
             standby.source_idle_until = max(idle_until, standby.source_idle_until)

@@ -76,7 +76,8 @@ class Follower:
     async def step(self) -> float:
         """Run one iteration, and return the seconds until the next. Raises Unavailable on a timeout."""
         instance = self._instance
-        lease, me = instance.lease, instance.me
+        lease = instance.lease
+        me = instance.me
         assert lease is not None
         assert me is not None
         assert lease.holder is not None
@@ -123,7 +124,8 @@ class Follower:
                 self._ping_task = asyncio.create_task(self._ping_voters(lease))
             return 1.0
         if why := await self._hold_reason(status):
-            instance.report.state, instance.report.reason = "running", why
+            instance.report.state = "running"
+            instance.report.reason = why
             instance.standby.has_followed = (
                 True  # a delayed replica is never elected, so all of its WAL came from a primary
             )
@@ -157,7 +159,8 @@ class Follower:
         Some need the primary's WAL before they ever do, so the end of WAL is found offline (`postgres/waldump.py`).
         """
         instance = self._instance
-        instance.report.state, instance.report.reason = "starting", "not consistent yet"
+        instance.report.state = "starting"
+        instance.report.reason = "not consistent yet"
         address = instance.addresses.get(holder.instance)
         if address is None:
             return 0.5
@@ -201,7 +204,8 @@ class Follower:
                 await self._attach(lease, holder, address, ready=end is None)
                 return 0.5
             case "rewind" if why := instance.data_discard_blocker(lease):
-                instance.report.state, instance.report.reason = "waiting", why
+                instance.report.state = "waiting"
+                instance.report.reason = why
                 return 0.5
             case "rewind" if (pause := self.repair.rewinds.pause(boottime())) > 0:
                 instance.report.state = "waiting"
@@ -264,7 +268,8 @@ class Follower:
             if doc.get("role") == "primary" or (instance.lease is not None and instance.lease.mode == "follow"):
                 flushed[holder.instance] = parse_lsn(doc["lsn"])
         except (Unavailable, Refused, KeyError, ValueError):
-            doc, flushed = {}, {}
+            doc = {}
+            flushed = {}
         try:
             await instance.server.slots.ensure_slots({slot_name(i): flushed.get(i) for i in instance.other_instances})
             await instance.server.logical.wake_slot_worker()
@@ -321,11 +326,9 @@ class Follower:
         instance = self._instance
         if not await self.repair.rewinds.may_begin(instance.server, self.upstream(holder, address)):
             return True
-        instance.busy, instance.report.state, instance.report.reason = (
-            "rewinding",
-            "rewinding",
-            f"rewinding from {holder.instance}",
-        )
+        instance.busy = "rewinding"
+        instance.report.state = "rewinding"
+        instance.report.reason = f"rewinding from {holder.instance}"
         try:
             async with instance.control:
                 newest = instance.lease
@@ -373,11 +376,9 @@ class Follower:
         if instance.server_role != "stopped":
             async with instance.control:
                 await self._stop()
-        instance.busy, instance.report.state, instance.report.reason = (
-            "cloning",
-            "cloning",
-            f"cloning {holder.instance}",
-        )
+        instance.busy = "cloning"
+        instance.report.state = "cloning"
+        instance.report.reason = f"cloning {holder.instance}"
         permit = asyncio.create_task(self.repair.keep_permit()) if again else None
         try:
             made = instance.files.renew_incarnation(instance.env.claim_uid)
@@ -406,7 +407,8 @@ class Follower:
 
     async def _assert_no_tablespaces(self, holder: Member) -> None:
         """Refuse before any data is removed: a re-clone fails with tablespaces, though a first clone may work."""
-        server, source = self._instance.server, self.repair.source
+        server = self._instance.server
+        source = self.repair.source
         if source is not None and source.tablespaces and await server.datadir.kind() != "none":
             raise Unavailable(
                 f"{holder.instance} has a tablespace, which prevents a re-clone, so the local data is kept: "
@@ -420,7 +422,8 @@ class Follower:
 
     async def _reattach(self) -> None:
         """Attach again, but only if the timelines allow it. A diverged standby would acknowledge WAL that it lacks."""
-        lease, me = self._instance.lease, self._instance.me
+        lease = self._instance.lease
+        me = self._instance.me
         address = self._instance.addresses.get(lease.holder.instance) if lease and lease.holder else None
         if lease is None or lease.holder is None or me is None or address is None:
             return
@@ -455,7 +458,9 @@ class Follower:
                 "fast", timeout=30.0
             ) and not await instance.supervisor.kill_others(5.0):
                 raise MatriarchError("PostgreSQL processes cannot be killed; they are blocked on disk I/O")
-            instance.server_role, instance.postgres.status, instance.standby.following = "stopped", None, None
+            instance.server_role = "stopped"
+            instance.postgres.status = None
+            instance.standby.following = None
 
 
 async def _reachable(address: str) -> None:

@@ -39,13 +39,15 @@ class OfflineWalPosition:
 
     async def end(self) -> WalPosition | None:
         """Poll once, and return the end of WAL or None if it is not known yet. Streaming is stopped before a result."""
-        instance, now = self._instance, boottime()
+        instance = self._instance
+        now = boottime()
         awaited = instance.server.waldump.awaited_segment()
         known = self._awaited is not None and now - self._polled_at < UNSEEN_FOR
         self._polled_at = now
         if not known or awaited != self._awaited:
             self.reset()
-            self._awaited, self._since = awaited, now
+            self._awaited = awaited
+            self._since = now
         if awaited is None or now - self._since < STILL_FOR:
             return None
         if self._request_task is None:

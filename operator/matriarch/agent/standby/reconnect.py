@@ -8,7 +8,8 @@ from matriarch.common.errors import Refused, Unavailable
 
 async def reconnect(instance: Instance) -> None:
     """Resume a paused replay and restart the WAL receiver. Raises MatriarchError if the caller should retry."""
-    name, repair = instance.env.instance, instance.server.repair
+    name = instance.env.instance
+    repair = instance.server.repair
     if instance.is_holder or instance.delay:
         raise Refused(f"{name} is the primary or a delayed replica", reason="NotReplica")
     if instance.busy or instance.server_role != "standby":

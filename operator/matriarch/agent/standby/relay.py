@@ -36,14 +36,17 @@ class Relay:
 
     def poll(self, lease: LeaseState, status: ServerStatus, *, silent_since: int, still_since: int) -> None:
         """Update the choice of upstream. For a replica that is not cascading, only reset the state."""
-        instance, now = self._instance, boottime()
+        instance = self._instance
+        now = boottime()
         if instance.config is None or not instance.cascades:
-            self._state, self._response = relay.RelayState(), None
+            self._state = relay.RelayState()
+            self._response = None
             return
         own = instance.env.instance
         name = relay.choose_relay(instance.config.cascading[own], own, lease, self._name)
         if name != self._name:
-            self._name, self._response = name, None
+            self._name = name
+            self._response = None
         self._poll_in_background(status.position.lsn, now)
         response = self._response if self._response is not None and now - self._response[1] < RESPONSE_TTL else None
         before = self._state

@@ -32,7 +32,8 @@ from matriarch.postgres.lsn import segment_start
 log = logging.getLogger(__name__)
 
 POLL_EVERY = SECOND
-ASK_EVERY, ASK_SICK_EVERY = 15 * SECOND, 3 * SECOND
+ASK_EVERY = 15 * SECOND
+ASK_SICK_EVERY = 3 * SECOND
 GIVE_UP_AFTER = 60 * SECOND
 """A planned re-clone that cannot start for this long is abandoned, so that this member can vote again."""
 
@@ -53,7 +54,9 @@ class ReplicaRepair:
         clone: Callable[[], Awaitable[None]],
     ) -> None:
         self._instance = instance
-        self._reattach, self._stop, self._clone = again, stop, clone
+        self._reattach = again
+        self._stop = stop
+        self._clone = clone
         self._events = EventReporter(instance)
         self._observation = StandbyObservation(boottime(), "stopped")
         self._polled_at = 0
@@ -77,7 +80,8 @@ class ReplicaRepair:
 
         Raises MatriarchError if a repair fails.
         """
-        instance, now = self._instance, boottime()
+        instance = self._instance
+        now = boottime()
         if instance.is_holder or instance.terminating or instance.postgres.stopping:
             self._planned_clone = None
             instance.standby.stalled_since = None
@@ -135,7 +139,8 @@ class ReplicaRepair:
     # --- observations -------------------------------------------------------------------------------------------
 
     async def _observe(self, status: ServerStatus | None, now: int) -> None:
-        instance, before = self._instance, self._observation
+        instance = self._instance
+        before = self._observation
         lease = instance.lease
         server = instance.server_role
         s = replace(
@@ -181,18 +186,18 @@ class ReplicaRepair:
                 replay_still_since=0,
             )
             return
-        received, replayed = status.position.lsn, status.replayed_lsn
+        received = status.position.lsn
+        replayed = status.replayed_lsn
         streaming = status.receiver is not None and status.receiver.status == "streaming"
         # PostgreSQL starts streaming only after it has replayed all local WAL. After a restart or a lost connection
         # that can take long, and longer on a delayed replica.
         behind = instance.delay > 0
-        paused, too_low, max_delay, replaying = (
-            before.paused_since,
-            before.settings_below_primary,
-            before.max_replay_delay,
-            False,
-        )
-        held, at_end = before.held, False
+        paused = before.paused_since
+        too_low = before.settings_below_primary
+        max_delay = before.max_replay_delay
+        replaying = False
+        held = before.held
+        at_end = False
         with contextlib.suppress(Unavailable):
             replay = await instance.server.repair.replay_status()
             replaying, at_end = replay.replaying, replay.at_end
@@ -207,10 +212,8 @@ class ReplicaRepair:
         catches_up = status.receiver is None and moves
         # A stream that ended in the middle of a record leaves received WAL that is never replayed.
         excused = streaming or catches_up or (behind and has_more and not at_end)
-        receives_wal, replays_wal = (
-            received > self._lsns[0] or received >= self._goal,
-            moves or replayed >= received,
-        )
+        receives_wal = received > self._lsns[0] or received >= self._goal
+        replays_wal = moves or replayed >= received
         self._lsns = (received, replayed)
         self._observation = replace(
             s,
@@ -230,7 +233,8 @@ class ReplicaRepair:
 
     def _check_stall(self, now: int) -> None:
         """Detect stalled replication without a response from the primary (`decide/instance/replication_stall.py`)."""
-        instance, lease = self._instance, self._instance.lease
+        instance = self._instance
+        lease = self._instance.lease
         holder = lease.holder if lease is not None else None
         if lease is None or holder is None:
             return
@@ -251,7 +255,8 @@ class ReplicaRepair:
 
     def _poll_in_background(self) -> None:
         """Request the primary's report in the background. It may be down, and the loop must not wait for it."""
-        s, now = self._observation, boottime()
+        s = self._observation
+        now = boottime()
         unhealthy = s.no_stream_since or s.frozen_since or self._planned_clone is not None or s.server != "standby"
         if now - self._requested_at < (ASK_SICK_EVERY if unhealthy else ASK_EVERY) or (
             self._request_task and not self._request_task.done()
@@ -293,7 +298,8 @@ class ReplicaRepair:
 
     async def _repair_in_place(self, repair: Repair) -> None:
         """Carry out a repair that keeps the existing data."""
-        instance, server = self._instance, self._instance.server
+        instance = self._instance
+        server = self._instance.server
         match repair:
             case "carry-on":
                 server.repair.resume_postmaster()
@@ -388,7 +394,8 @@ class ReplicaRepair:
 
     async def _join(self, *, again: bool = False, done: bool = False) -> None:
         instance = self._instance
-        lease, me = instance.lease, instance.me
+        lease = instance.lease
+        me = instance.me
         if lease is None or lease.holder is None or me is None:
             raise Unavailable("no primary is known")
         try:

@@ -31,7 +31,8 @@ class Connection:
 
     def __init__(self, control: ControlSocket, connection: socket.socket, pid: int) -> None:
         self.pid = pid
-        self._control, self._socket = control, connection
+        self._control = control
+        self._socket = connection
         self._outbox: deque[bytes] = deque()
         self._mask = selectors.EVENT_READ
         self.open = True
@@ -117,8 +118,10 @@ class ControlSocket:
         greet: Callable[[Connection], None],
         serve: Callable[[Connection, dict[str, Any]], None],
     ) -> None:
-        self.selector, self.serve = selector, serve
-        self._console, self._greet = console, greet
+        self.selector = selector
+        self.serve = serve
+        self._console = console
+        self._greet = greet
         self._connections: list[Connection] = []
         self._listener = socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET)
         self._listener.settimeout(0)

@@ -79,7 +79,9 @@ class Sweep:
     """
 
     def __init__(self, pid: int, until: int, answer: Callable[[bool], None]) -> None:
-        self.pid, self.until, self.answer = pid, until, answer
+        self.pid = pid
+        self.until = until
+        self.answer = answer
         self.empty = 0
 
 
@@ -87,7 +89,8 @@ class Supervisor:
     """The state machine shown in the module docstring, and its resources."""
 
     def __init__(self, settings: Settings, console: Console) -> None:
-        self._settings, self._console = settings, console
+        self._settings = settings
+        self._console = console
         self._selector = selectors.DefaultSelector()
         self._phase = "locking"
         self._give_up = boottime() + _LOCK_LIMIT
@@ -224,15 +227,19 @@ class Supervisor:
                     continue
                 # A restarted heartbeat process knows only an old renewal, which must not move the deadline back.
                 if epoch > self._deadline_epoch or deadline > (self._deadline or 0):
-                    self._deadline, self._deadline_epoch = max(deadline, self._deadline or 0), epoch
+                    self._deadline = max(deadline, self._deadline or 0)
+                    self._deadline_epoch = epoch
 
     def _kill_all(self, why: str) -> None:
         os.kill(-1, signal.SIGKILL)  # before anything else; -1 excludes PID 1 itself
         self._phase, self._ending_since, self._stuck_warnings = "ending", boottime(), 0
-        self._armed, self._deadline, self._suspended_at = False, None, None
+        self._armed = False
+        self._deadline = None
+        self._suspended_at = None
         for sweep in self._sweeps:
             sweep.answer(False)  # noqa: FBT003 - the argument is the result
-        self._sweeps, self._sweep_at = [], None
+        self._sweeps = []
+        self._sweep_at = None
         self._orphaned.clear()
         self._console.log(f"killing all processes: {why}")
 
@@ -256,7 +263,8 @@ class Supervisor:
         if self._terminate_at is not None:
             raise SystemExit(0)
         self._lock.drop()
-        self._phase, self._give_up = "locking", now + _LOCK_LIMIT
+        self._phase = "locking"
+        self._give_up = now + _LOCK_LIMIT
 
     # Child processes
 
@@ -394,7 +402,8 @@ class Supervisor:
                     answer()
             case {"op": "disarm"}:
                 self._read_deadlines()
-                self._armed, self._deadline = False, None
+                self._armed = False
+                self._deadline = None
                 answer()
             case _:
                 answer(f"unknown operation {message.get('op')!r} or invalid fields")

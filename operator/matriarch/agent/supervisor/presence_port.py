@@ -26,7 +26,8 @@ class PresencePort:
     """Listen on all addresses of `family`. Raises OSError if the port is in use."""
 
     def __init__(self, selector: selectors.BaseSelector, console: Console, family: int, port: int = PORT) -> None:
-        self._selector, self._console = selector, console
+        self._selector = selector
+        self._console = console
         self._held: dict[str, deque[socket.socket]] = {}
         self._count = 0
         self._listener = socket.socket(family, socket.SOCK_STREAM)

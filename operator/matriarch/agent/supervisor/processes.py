@@ -104,12 +104,15 @@ class ManagedProcess:
         self.pid: int | None = None
         self.start_at = 0
         self.kill_at = 0
-        self._pause, self._longest = 0, longest_pause
+        self._pause = 0
+        self._longest = longest_pause
         self._silence = silence
         self._started = self._heard = 0
 
     def started(self, pid: int, now: int) -> None:
-        self.pid, self._started, self._heard = pid, now, now
+        self.pid = pid
+        self._started = now
+        self._heard = now
         self.kill_at = now + max(self._silence, _START_LIMIT)
 
     def sign_of_life(self, now: int) -> None:
@@ -142,4 +145,6 @@ class ManagedProcess:
         self._pause = min(max(self._pause * 2, 50 * MILLISECOND), self._longest)
 
     def reset(self) -> None:
-        self.pid, self.start_at, self._pause = None, 0, 0
+        self.pid = None
+        self.start_at = 0
+        self._pause = 0

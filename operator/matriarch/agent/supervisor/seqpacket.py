@@ -37,8 +37,11 @@ class SeqpacketClient:
         newest_only: bool = False,
     ) -> None:
         self._path = path
-        self._on_open, self._on_message, self._on_lost = on_open, on_message, on_lost
-        self._max_message, self._newest_only = max_message, newest_only
+        self._on_open = on_open
+        self._on_message = on_message
+        self._on_lost = on_lost
+        self._max_message = max_message
+        self._newest_only = newest_only
         self._socket: socket.socket | None = None
         self._open = asyncio.Event()
         self._sending = asyncio.Lock()

@@ -56,7 +56,8 @@ class ArchiverProcess:
     """Manage the archiver process. Each agent has one. `socket` exists for tests."""
 
     def __init__(self, instance: Instance, socket: str = SOCKET) -> None:
-        self._instance, self._socket = instance, socket
+        self._instance = instance
+        self._socket = socket
         self._process: asyncio.subprocess.Process | None = None
         self._running_settings: ArchiveSettings | None = None
         self._reloaded_pid: int | None = None
@@ -73,7 +74,8 @@ class ArchiverProcess:
             now = asyncio.get_running_loop().time()
             if settings != self._running_settings or now - heard > SILENCE:
                 await self.stop()
-                self._running_settings, heard = settings, now
+                self._running_settings = settings
+                heard = now
             if settings is None:
                 self._instance.volume.archive = None
                 self._warn()
@@ -87,7 +89,8 @@ class ArchiverProcess:
             else:
                 try:
                     self._instance.volume.archive = {**await self._exchange_status(), "store": settings.name}
-                    heard, pause = now, EVERY
+                    heard = now
+                    pause = EVERY
                     self._warn()
                     await self._archive_last_segment()
                 except (OSError, ValueError, TimeoutError) as error:
@@ -99,7 +102,8 @@ class ArchiverProcess:
 
     def _warn(self) -> None:
         """Warn if archiving fails on a replica. Nothing else reports that, and it too retains unarchived segments."""
-        instance, status = self._instance, self._instance.volume.archive or {}
+        instance = self._instance
+        status = self._instance.volume.archive or {}
         since = status.get("failing_since") if status.get("pending") else None
         if instance.is_holder or since is None or time.time() - float(since) < WARNED_AFTER:
             instance.report.warnings.pop("archive", None)
@@ -134,7 +138,8 @@ class ArchiverProcess:
 
     async def stop(self) -> None:
         """Kill the archiver. An upload in progress has either completed or is repeated later."""
-        process, self._process = self._process, None
+        process = self._process
+        self._process = None
         if process is not None and process.returncode is None:
             with contextlib.suppress(ProcessLookupError):
                 process.kill()
@@ -154,7 +159,8 @@ class ArchiverProcess:
 
         This is retried until it succeeds, or until the cluster follows the site that took over.
         """
-        instance, lease = self._instance, self._instance.lease
+        instance = self._instance
+        lease = self._instance.lease
         text = lease.site.demoted if lease is not None and lease.mode == "follow" and lease.site is not None else ""
         if not text or text == self._stored_last or not instance.is_holder:
             return
@@ -203,7 +209,8 @@ def config_for(
     instance: Instance, settings: ArchiveSettings, socket: str = SOCKET, credentials: str = STORE_FOLDER
 ) -> ArchiveConfig:
     """Build the archiver's configuration. Credentials and keys are files in the Pod."""
-    env, paths = instance.env, instance.server.paths
+    env = instance.env
+    paths = instance.server.paths
     return ArchiveConfig(
         cluster=ClusterIdentity(
             namespace=env.namespace, name=env.cluster, uid=instance.config.uid if instance.config is not None else ""

@@ -58,7 +58,8 @@ class DiskSpaceMonitor:
 
     async def poll(self) -> None:
         """Measure the free space once and act on it. Raises Unavailable or OSError."""
-        instance, before = self._instance, self._instance.volume.space
+        instance = self._instance
+        before = self._instance.volume.space
         instance.volume.read_only = instance.server.postmaster() is None and await self._disk(
             self._reserve.is_read_only
         )

@@ -45,12 +45,14 @@ class OldTimelineCleanup:
         switches several segments ahead. A standby follows with a restartpoint.
         """
         instance = self._instance
-        role, total = instance.server_role, instance.volume.space.size_bytes
+        role = instance.server_role
+        total = instance.volume.space.size_bytes
         if role not in ("primary", "standby") or not total or instance.busy:
             return
         former = await instance.server.datadir.count_old_timeline_segments()
         if not should_drop_old_wal(former, total):
-            self._pause, self._unremovable = EVERY, 0
+            self._pause = EVERY
+            self._unremovable = 0
             return
         switched = role == "primary" and (former == self._unremovable or await self._switch_segments())
         await instance.server.quorum.checkpoint()

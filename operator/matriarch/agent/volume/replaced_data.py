@@ -32,7 +32,8 @@ class ReplacedData:
         """Check once. Delete only if the Lease and the configuration came from the API server, not local copies."""
         instance = self._instance
         instance.volume.kept_data = kept = await instance.server.restored.replaced()
-        lease, config = instance.lease, instance.config
+        lease = instance.lease
+        config = instance.config
         if lease is None or config is None or not instance.leases.fresh or not instance.config_read.fresh:
             return
         if lease.filling is not None or lease.epoch == 0:

@@ -29,11 +29,14 @@ class SegmentSwitches:
         self._has_switched = False
 
     async def poll(self) -> None:
-        instance, now = self._instance, time.monotonic()
+        instance = self._instance
+        now = time.monotonic()
         if instance.server_role != "primary":
-            self._since, self._has_switched = now, False
+            self._since = now
+            self._has_switched = False
         elif self._is_due(now - self._since) and may_switch_segments(instance) and not instance.postgres.stopping:
-            self._since, self._has_switched = now, True
+            self._since = now
+            self._has_switched = True
             try:
                 await instance.server.quorum.end_segment(timeout=TIMEOUT)
             except MatriarchError as error:

@@ -60,10 +60,13 @@ class Summarizer:
 
     async def poll(self) -> None:
         """Turn the summarizer off if it has failed in two consecutive polls, and on again after the off period."""
-        instance, now = self._instance, boottime()
+        instance = self._instance
+        now = boottime()
         if self._until:
             if now >= self._until:
-                self._until, self._on_since, instance.settings.summarizer_enabled = 0, now, True
+                self._until = 0
+                self._on_since = now
+                instance.settings.summarizer_enabled = True
                 instance.report.warnings.pop(_DUTY, None)
                 log.info("the WAL summarizer is enabled again")
                 instance.wake_loop()
@@ -78,12 +81,15 @@ class Summarizer:
             or not instance.settings.summarizer_enabled
         ):
             return  # if the summarizer is disabled here, a planned stop is in progress
-        before, self._failed = self._failed, await instance.server.repair.summarizer_failed()
+        before = self._failed
+        self._failed = await instance.server.repair.summarizer_failed()
         if not (before and self._failed and instance.settings.summarizer_enabled):
             return
         again = self._on_since and now - self._on_since < CALM
         self._off_period = min(2 * self._off_period, LONGEST_REST) if again else FIRST_REST
-        self._until, self._failed, instance.settings.summarizer_enabled = now + self._off_period, False, False
+        self._until = now + self._off_period
+        self._failed = False
+        instance.settings.summarizer_enabled = False
         instance.report.warnings[_DUTY] = _DISABLED_WARNING
         log.warning("%s (for %d s)", _DISABLED_WARNING, self._off_period // SECOND)
         instance.wake_loop()

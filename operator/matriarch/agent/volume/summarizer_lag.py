@@ -24,7 +24,8 @@ class SummarizerLag:
     """The cached lag. `query` returns bytes, or None if the summarizer is off, and raises Unavailable on a timeout."""
 
     def __init__(self, query: Callable[[], Awaitable[int | None]], clock: Callable[[], float] = time.monotonic) -> None:
-        self._query, self._clock = query, clock
+        self._query = query
+        self._clock = clock
         self._next = clock()
         self._known: int | None = None
         self._silent = False

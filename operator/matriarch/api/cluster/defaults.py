@@ -246,7 +246,8 @@ def backup_key(cluster: str, settings: BackupSettings, store: ClusterStore) -> E
 
 def fill(name: str, spec: DatabaseClusterSpec) -> ClusterDefaults:
     """Return the effective settings of the cluster `name`."""
-    replication, backup = spec.replication, spec.backup
+    replication = spec.replication
+    backup = spec.backup
     health = replication.health_check if replication else None
     return ClusterDefaults(
         engine=spec.engine or "postgresql",
@@ -279,7 +280,9 @@ def fill(name: str, spec: DatabaseClusterSpec) -> ClusterDefaults:
 
 def kept_days(rules: Retention) -> int:
     """Return roughly how many days the time-based rules keep a backup. `count` depends on future backups."""
-    weeks, months, years = rules.weekly or 0, rules.monthly or 0, rules.yearly or 0
+    weeks = rules.weekly or 0
+    months = rules.monthly or 0
+    years = rules.yearly or 0
     return max(rules.days or 0, rules.daily or 0, 7 * weeks, 30 * months, 365 * years)
 
 

@@ -54,7 +54,8 @@ def _needs_mode(path: str, mode: str) -> Rule:
     )
 
 
-_BUCKETS, _SHARDS = "replication.sharded.buckets", "replication.sharded.shards"
+_BUCKETS = "replication.sharded.buckets"
+_SHARDS = "replication.sharded.shards"
 
 TOPOLOGY_SPEC: tuple[Rule, ...] = (
     Rule(

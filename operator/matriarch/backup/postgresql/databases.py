@@ -287,7 +287,8 @@ async def analyze(session: Session, database: str) -> str | None:
 
 
 async def _analyze_each(session: Session, database: str, names: Sequence[str]) -> str | None:
-    failed, why = [], ""
+    failed = []
+    why = ""
     for name in names:
         try:
             await session.execute(f"ANALYZE {name}")

@@ -56,11 +56,14 @@ async def run_backup(job: Job, task: BackupTask) -> Result:
 
 
 async def _back_up(job: Job, task: BackupTask) -> Result:
-    spec, store, keys = job.spec, job.store, job.keys
+    spec = job.spec
+    store = job.store
+    keys = job.keys
     assert spec.server is not None
     if task.method == "physical":
         opened = await _back_up_files(job, task)
-        warnings, holds = opened.body.warnings, size(opened.body.size)
+        warnings = opened.body.warnings
+        holds = size(opened.body.size)
     else:
         request = backup.BackupRequest(
             store=store,
@@ -88,7 +91,9 @@ async def _back_up_files(job: Job, task: BackupTask) -> OpenedManifest:
     from matriarch.backup.postgresql.basebackup import backup as physical
     from matriarch.backup.postgresql.basebackup.request import PhysicalBackupRequest
 
-    spec, store, keys = job.spec, job.store, job.keys
+    spec = job.spec
+    store = job.store
+    keys = job.keys
     assert task.pgdata is not None
     assert spec.server is not None
     chosen = names.parse(task.name) if task.name is not None else None
@@ -116,7 +121,9 @@ async def _back_up_files(job: Job, task: BackupTask) -> OpenedManifest:
 
 async def run_restore(job: Job, task: RestoreTask) -> Result:
     """Load a logical backup into a running server and compare the result with the manifest."""
-    spec, store, keys = job.spec, job.store, job.keys
+    spec = job.spec
+    store = job.store
+    keys = job.keys
     assert spec.server is not None
     request = RestoreRequest(
         store=store,
@@ -164,7 +171,8 @@ def verify_backup(job: Job, task: VerifyTask) -> Result:
 
 def apply_retention(job: Job, rules: Retention) -> Result:
     """Delete the backups that no rule keeps."""
-    store, keys = job.store, job.keys
+    store = job.store
+    keys = job.keys
     store.check()
     if store.get(OWNER) is None:
         return job.completed("The store has no backups yet.", backups=0)

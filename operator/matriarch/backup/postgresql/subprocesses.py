@@ -60,7 +60,8 @@ class Subprocess:
         `files` are extra file descriptors to pass to it. Set `group` if it starts processes that must be killed with
         it. `major` is the preferred version of the tool.
         """
-        self.tool, self._group = arguments[0], group
+        self.tool = arguments[0]
+        self._group = group
         try:
             self._process = subprocess.Popen(
                 [find_tool(self.tool, major), *arguments[1:]],
@@ -233,7 +234,8 @@ def find_tool(tool: str, major: int | None = None) -> str:
 
     Raises Refused (VersionUnsupported).
     """
-    found, matching = shutil.which(tool), _VERSIONS_DIR / str(major) / "bin" / tool
+    found = shutil.which(tool)
+    matching = _VERSIONS_DIR / str(major) / "bin" / tool
     if (found is None or Path(found).is_relative_to(_VERSIONS_DIR)) and matching.exists():
         return str(matching)
     if found is not None:

@@ -138,7 +138,8 @@ def system_of(store: Store, known: Catalog) -> tuple[int | None, str | None]:
         whole = canonical(marked) == raw and marked.get("sha256") in (None, ownership.digest(marked))
         fault = None if whole else "it was altered"
     except (ValueError, KeyError, TypeError, RecursionError):
-        own, fault = None, "it is missing" if raw is None else "it cannot be read"
+        own = None
+        fault = "it is missing" if raw is None else "it cannot be read"
     if named and own not in named:
         fault = fault or f"it names database system {own}, but the backups belong to a different one"
         own = named.most_common(1)[0][0]
@@ -150,7 +151,8 @@ def verify_metadata(store: Store, keys: tuple[Kek, ...], stop: StopFlag) -> dict
 
     A slot is authenticated only if its encryption key was given. For other slots, only the format is checked.
     """
-    given, found = [key for key in keys if key.opens], dict[str, str]()
+    given = [key for key in keys if key.opens]
+    found = dict[str, str]()
 
     def slot(key: str, raw: bytes) -> None:
         _, dek, name = key.split("/")

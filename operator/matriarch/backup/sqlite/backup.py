@@ -57,7 +57,8 @@ def backup(request: BackupRequest) -> OpenedManifest:
 
     A damaged database raises Corrupt (DatabaseCorrupt) and is not stored, so it never displaces a good backup.
     """
-    task, store = request.task, request.store
+    task = request.task
+    store = request.store
     if task.method != "logical" or task.form != "plain" or task.databases:
         raise Refused(
             "A SQLite backup is always the whole file. Omit the method, format and databases.", reason=Reason.BAD_SPEC
@@ -137,8 +138,11 @@ def _inspect(copy: Scratch, path: Path, stop: StopFlag) -> tuple[Details, bool]:
 def _store_copy(
     request: BackupRequest, name: BackupName, copy: Scratch, marker: Marker, started: str, warnings: list[str]
 ) -> OpenedManifest:
-    store, task, tracker = request.store, request.task, request.tracker
-    dek, encryption = None, None
+    store = request.store
+    task = request.task
+    tracker = request.tracker
+    dek = None
+    encryption = None
     if task.encryption and request.key is not None:
         dek = Dek.generate()
         encryption = Encryption(
@@ -146,7 +150,8 @@ def _store_copy(
         )
     codec: Literal["none", "gzip"] = "gzip" if task.compression else "none"
     file = name.file(compressed=task.compression, encrypted=task.encryption, sqlite=True)
-    key, origin = f"logical/{file}", _origin(request.cluster)
+    key = f"logical/{file}"
+    origin = _origin(request.cluster)
     context = object_context(origin=origin, backup_id=name.id, path=key, codec=codec)
     size = os.fstat(copy.file.fileno()).st_size
     if store.size(key) is not None:  # left by an earlier attempt that wrote no manifest

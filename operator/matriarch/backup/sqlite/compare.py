@@ -41,7 +41,8 @@ def compare(store: Store, opened: OpenedManifest, path: Path, tracker: ProgressT
         elif live.schema[name] != stored.schema[name]:
             differences.append(f"{name} has another definition")
     for name in sorted(live.tables.keys() & stored.tables.keys()):
-        rows, stored_rows = live.tables[name].rows, stored.tables[name].rows
+        rows = live.tables[name].rows
+        stored_rows = stored.tables[name].rows
         if rows != stored_rows:
             differences.append(f"table {name} has {rows} rows, but the backup has {stored_rows}")
         elif live.tables[name] != stored.tables[name]:

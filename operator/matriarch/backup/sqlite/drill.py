@@ -57,7 +57,8 @@ def summarize_drill(done: DrillResult) -> str:
 def _drill(
     task: DrillTask, store: Store, keys: tuple[Kek, ...], tracker: ProgressTracker, stop: StopFlag
 ) -> DrillResult:
-    started, start = datetime.now(UTC), time.monotonic()
+    started = datetime.now(UTC)
+    start = time.monotonic()
     tracker.step("Checking")
     opened = restore.find_backup(store, task.backup, keys, task.allow_unencrypted, task.manifest_sha256)
     body = opened.body

@@ -57,7 +57,8 @@ def _processes_using(path: Path) -> list[str]:
             listed = subprocess.run(["lsof", "-t", "--", path], capture_output=True, text=True, timeout=30, check=False)
             return [f"process {pid}" for pid in listed.stdout.split()]
         return []
-    status, found = path.stat(), []
+    status = path.stat()
+    found = []
     for process in Path("/proc").glob("[0-9]*"):
         with contextlib.suppress(OSError):  # the process ended, or belongs to another user
             if any(_refers_to(link, path.name, status) for link in (process / "fd").iterdir()):

@@ -95,11 +95,13 @@ def _restore(job: Job, task: RestoreTask) -> Result:
         if task.shipped is None:
             done = restore(request)
             message = f"{done.backup_name} was restored: {done.tables} tables with {done.rows} rows match the backup."
-            result, kept = job.completed(message, restore=done), done.kept
+            result = job.completed(message, restore=done)
+            kept = done.kept
         else:
             shipped, old = litestream_jobs.restore(job, task, path)
             message = f"The database as of {shipped.time} was restored."
-            result, kept = job.completed(message, shipped=shipped), (str(old),) if old else ()
+            result = job.completed(message, shipped=shipped)
+            kept = (str(old),) if old else ()
         warnings = [f"The replaced file is kept as {file}." for file in kept]
         try:
             pod_volume.share(path)

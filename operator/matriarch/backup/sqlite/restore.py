@@ -45,7 +45,8 @@ class RestoreRequest:
 
 def restore(request: RestoreRequest) -> RestoreResult:
     """Restore the backup to `request.path`. Raises MatriarchError, leaving the database as it was."""
-    task, path = request.task, request.path.resolve()
+    task = request.task
+    path = request.path.resolve()
     request.tracker.step("Checking")
     opened = find_backup(request.store, task.backup, request.keys, task.allow_unencrypted, task.manifest_sha256)
     failed_checks.check_before_restore(request.store, opened.manifest, is_latest=task.backup == "latest")

@@ -138,8 +138,10 @@ class _TableCopier:
 
     def _stage(self, name: str, layout: _Layout) -> int:
         """Fill and verify a staging table, and return its number of rows."""
-        execute, columns = self.connection.execute, ", ".join(layout.columns)
-        source, staging = f"backup.{quote(name)}", f"main.{quote(STAGING + name)}"
+        execute = self.connection.execute
+        columns = ", ".join(layout.columns)
+        source = f"backup.{quote(name)}"
+        staging = f"main.{quote(STAGING + name)}"
         expected = execute(f"SELECT count(*) FROM {source} NOT INDEXED").get
         if layout.without_rowid:  # number the rows, in columns without affinity
             numbered = f"backup.{quote(f'{STAGING}{self.task.restore_id}_{name}')}"
@@ -152,14 +154,16 @@ class _TableCopier:
         insert = (
             f"INSERT INTO {staging} ({columns}) SELECT {columns} FROM {source} WHERE {layout.rowid} BETWEEN ? AND ?"
         )
-        first, rows = -_MAX_ROWID - 1, 0
+        first = -_MAX_ROWID - 1
+        rows = 0
         while first <= _MAX_ROWID and (batch := self._read_batch(source, layout, first)).rows:
             self.stop.check()
             self._check_free_space(batch.size)
             _write_and_yield(self.connection, insert, first, batch.last_rowid)
             if self._read_batch(staging, layout, first) != batch:
                 break
-            first, rows = batch.last_rowid + 1, rows + batch.rows
+            first = batch.last_rowid + 1
+            rows = rows + batch.rows
             self.tracker.add(batch.size)
         if rows != expected:
             raise Corrupt(
@@ -170,7 +174,8 @@ class _TableCopier:
         return rows
 
     def _read_batch(self, table: str, layout: _Layout, first: int) -> _Batch:
-        values, batch = exact_values(layout.columns), _Batch()
+        values = exact_values(layout.columns)
+        batch = _Batch()
         query = f"SELECT {layout.rowid}, {values} FROM {table} WHERE {layout.rowid} >= ? ORDER BY 1"
         with contextlib.closing(self.connection.execute(query, (first,))) as cursor:
             for row in cursor:

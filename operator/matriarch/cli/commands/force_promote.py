@@ -58,7 +58,8 @@ def promote(name: str, instance: str, namespace: str | None, *, yes: bool, timeo
 
 def plan_takeover(obj: Object, instance: str, lease: LeaseState | None) -> TakeoverChoice:
     """Describe the takeover by `instance`. Raises Refused if a forced takeover is unnecessary or impossible."""
-    name, status = obj["metadata"]["name"], obj.get("status", {})
+    name = obj["metadata"]["name"]
+    status = obj.get("status", {})
     if status.get("primary"):
         raise Refused(
             f"The primary {status['primary']} accepts writes. Omit --force to switch over without data loss.",

@@ -66,7 +66,8 @@ def import_settings(
     files = env_file or []
     variables = _read_variables(files)
     if not files and (project := Project.find()).is_initialized:
-        files, variables = [project.root / PROJECT_FILE], project.values(project.names(PREFIXES))
+        files = [project.root / PROJECT_FILE]
+        variables = project.values(project.names(PREFIXES))
     gcs_key = _read_gcs_key(variables, files, required=not printed)
     translation = translate(name, variables, from_files=bool(files), volume=volume, gcs_key=gcs_key)
     if printed:
@@ -176,7 +177,8 @@ async def _refuse_key_change(kube: Kube, namespace: str, manifests: list[Object]
         stored = ((await kube.get("Secret", namespace, name)) or {}).get("data", {}).get(KEY)
         if stored is None:
             continue
-        old, new = base64.b64decode(stored), obj["stringData"][KEY].encode()
+        old = base64.b64decode(stored)
+        new = obj["stringData"][KEY].encode()
         if Kek.parse(old, origin=f"Secret {name}").id != Kek.parse(new, origin=f"Secret {name}").id:
             raise Refused(
                 f"Nothing was changed: the key in Secret {name} differs from BACKUP_ENCRYPTION_KEY, and "

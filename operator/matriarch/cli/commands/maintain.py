@@ -57,7 +57,9 @@ def maintain(
     from matriarch.decide.maintenance.report import format_report
     from matriarch.decide.maintenance.tasks import select_tasks
 
-    as_json, url, words = wants_json(output), database_url(name, url, namespace), task or []
+    as_json = wants_json(output)
+    url = database_url(name, url, namespace)
+    words = task or []
     try:
         tasks = select_tasks(words)
     except Refused as error:

@@ -155,7 +155,8 @@ def check(
     from matriarch.migrations.database import Timeouts
     from matriarch.migrations.other_tools.local_command import LocalCommand
 
-    data, timeouts = _checked_data(options), Timeouts(options.lock_timeout, options.statement_timeout)
+    data = _checked_data(options)
+    timeouts = Timeouts(options.lock_timeout, options.statement_timeout)
     migrations = options.choose(data.url or "", timeouts)
     if isinstance(migrations, LocalCommand):
         if new:
@@ -222,9 +223,11 @@ def deploy(
     from matriarch.cli.standalone import migrate
     from matriarch.migrations.database import Timeouts
 
-    database, allowed = project.require_database(options.url), options.allow_destructive or []
+    database = project.require_database(options.url)
+    allowed = options.allow_destructive or []
     timeouts = Timeouts(options.lock_timeout, options.statement_timeout, wait_timeout)
-    migrations, backup = options.choose(database.url, timeouts), None
+    migrations = options.choose(database.url, timeouts)
+    backup = None
     is_unguarded = not isinstance(migrations, migrate.Target) and (no_backup or rehearse is False)
     if database.file and (allowed or is_unguarded):
         confirm(f"The migrations may destroy data in {database.address}. Continue?", yes=options.yes)

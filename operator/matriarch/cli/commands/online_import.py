@@ -92,7 +92,8 @@ def run_action(
     namespace: Namespace = None,
     output: Json = "text",
 ) -> None:
-    action, as_json = str(context.info_name), wants_json(output)
+    action = str(context.info_name)
+    as_json = wants_json(output)
     if dry_run:
         if action not in _COPYING:
             usage(f"`import {action}` has no --dry-run.")

@@ -79,7 +79,8 @@ def instance_status(obj: Object, instance: str) -> Object:
     """Raises Refused if the cluster has no such instance."""
     known: dict[str, Object] = {i["name"]: i for i in obj.get("status", {}).get("instanceStatuses") or ()}
     if instance not in known:
-        name, others = obj["metadata"]["name"], ", ".join(known) or "none yet"
+        name = obj["metadata"]["name"]
+        others = ", ".join(known) or "none yet"
         raise Refused(f"{name} has no instance {instance}. Its instances are: {others}.", reason="NotFound")
     return known[instance]
 

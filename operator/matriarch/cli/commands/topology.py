@@ -59,7 +59,8 @@ def plan(
     from matriarch.cli.conversion import command
     from matriarch.cli.conversion.survey import PlanOptions, parse_engine, parse_tables
 
-    as_json, url = wants_json(output), database_url(name, url, namespace)
+    as_json = wants_json(output)
+    url = database_url(name, url, namespace)
     if mode not in ("multi-primary", "sharded"):
         usage(f"--mode must be multi-primary or sharded, not {mode}.")
     modes.refuse(context, {k: f"--{k} requires --mode {v}." for k, v in _MODE_OF_OPTION.items() if v != mode})
@@ -103,7 +104,8 @@ def export(
     from matriarch.sql.server import Server
     from matriarch.topology.export import run
 
-    tracker, as_json = ProgressTracker(), wants_json(output)
+    tracker = ProgressTracker()
+    as_json = wants_json(output)
     *origins, target = [Server.from_url(url) for url in (*sources, to)]
     result = terminal.run(
         run.export(origins, target, tracker, replace=replace),

@@ -40,7 +40,8 @@ def plan_conversion(
     survey: Survey, options: PlanOptions, source: Object | None, dependants: Sequence[Object], now: datetime
 ) -> ConversionPlan:
     """`source` is the DatabaseCluster, or None for a URL. Raises Refused if the new name is invalid."""
-    obstacles, notes = list(survey.obstacles), list(survey.notes)
+    obstacles = list(survey.obstacles)
+    notes = list(survey.notes)
     name = source["metadata"]["name"] if source else _as_name(survey.topology.database)
     target = options.target or f"{name[: MAX_NAME - len(options.mode) - 1]}-{options.mode}"
     if source is not None and target == name:
@@ -113,7 +114,8 @@ def _replication(topology: Topology, options: PlanOptions) -> Object:
 
 
 def _spec_problems(spec: Object, survey: Survey, mode: str) -> list[str]:
-    problems, engine = [], load_engine(survey.topology.engine)
+    problems = []
+    engine = load_engine(survey.topology.engine)
     if survey.version not in VERSIONS:
         problems.append(
             f"PostgreSQL {survey.version} is not supported. Import the database into an ordinary cluster first."

@@ -73,7 +73,8 @@ def parse_tables(entries: Sequence[str]) -> tuple[Table, ...]:
 
 async def survey_database(session: Connection, options: PlanOptions, *, whole_server: bool) -> Survey:
     (database,) = await session.fetch(_DATABASE)
-    available, is_sharded = await default_engine(session, options.mode), options.mode == "sharded"
+    available = await default_engine(session, options.mode)
+    is_sharded = options.mode == "sharded"
     topology = Topology(
         engine=options.engine or available,
         database=database["datname"],
@@ -83,7 +84,8 @@ async def survey_database(session: Connection, options: PlanOptions, *, whole_se
         buckets=options.buckets,
         home_writer=None if is_sharded else "w1",
     )
-    found, notes = await read_obstacles(session, topology, whole_server=whole_server), [_ENGINE_NOTES[topology.engine]]
+    found = await read_obstacles(session, topology, whole_server=whole_server)
+    notes = [_ENGINE_NOTES[topology.engine]]
     if options.unenforced:
         accepted = {obstacle.unenforced for obstacle in found}
         notes += [f"Accepted by --unenforced: {obstacle.message}" for obstacle in found if obstacle.unenforced]

@@ -31,7 +31,8 @@ async def cluster_server(name: str, namespace: str | None) -> AsyncIterator[Serv
         status = cluster.get("status", {})
         replica = not status.get("primary") and bool((status.get("replica") or {}).get("designatedPrimary"))
         require_server(cluster, replica=replica)
-        login, certificate = await read_login(kube, namespace, name), None
+        login = await read_login(kube, namespace, name)
+        certificate = None
         with contextlib.suppress(Forbidden):
             certificate = await kube.get("Secret", namespace, names.backup_tls(name))
         files = {"sslrootcert": login.ca}

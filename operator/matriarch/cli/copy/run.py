@@ -59,7 +59,8 @@ def copy(options: CopyOptions) -> None:
         else:
             terminal.confirm(printable(str(result)), yes=False)
         command.confirmed = True
-    to, warnings = command.destination, command.tracker.warnings
+    to = command.destination
+    warnings = command.tracker.warnings
     where = str(to) if isinstance(to, Path) else f"{to.database} at {to.address}"
     if options.dry_run:
         text = f"Would copy {result.source} to {where}. Nothing was changed."
@@ -103,7 +104,8 @@ def _choose_database(backup: OpenedManifest, name: str | None) -> Database:
 
 class _CopyCommand:
     def __init__(self, options: CopyOptions) -> None:
-        self._options, self.confirmed = options, options.yes and not options.dry_run
+        self._options = options
+        self.confirmed = options.yes and not options.dry_run
         self.destination = _parse_destination(options.to)
         is_file = isinstance(self.destination, Path)
         if not options.reads_backup and modes.is_sqlite(options.url) != is_file:
@@ -134,7 +136,8 @@ class _CopyCommand:
 
     async def _from_store(self, access: StoreAccess) -> CopyResult:
         store, backup = await in_thread(lambda: self._find_backup(access))
-        to, body = self.destination, backup.body
+        to = self.destination
+        body = backup.body
         if isinstance(to, Path):
             assert body.sqlite is not None
             sqlite.check_destination(
@@ -172,7 +175,8 @@ class _CopyCommand:
                 if (name := options.database or server.database) is None:
                     raise Refused("--url must end with the name of the database to copy.", reason=Reason.BAD_SPEC)
                 async with server.session(name, name=postgresql.SESSION_NAME) as session:
-                    source, major = await read_identity(session), session.get_server_version().major
+                    source = await read_identity(session)
+                    major = session.get_server_version().major
                 await postgresql.check_destination(to, source, major, scrubs=self._scrubs, confirmed=self.confirmed)
                 label = f"{source.name} of {options.name}" if options.name else f"{source.name} at {server.address}"
                 if options.dry_run:

@@ -32,7 +32,8 @@ class RunKey:
             raise Unauthorized(f"The key of this run is missing or wrong. {_USE_THE_LINK}", reason="KeyRequired")
 
     def new_launch_link(self) -> str:
-        self._code, self._code_expires = secrets.token_urlsafe(32), time.monotonic() + LAUNCH_SECONDS
+        self._code = secrets.token_urlsafe(32)
+        self._code_expires = time.monotonic() + LAUNCH_SECONDS
         return f"{LAUNCH_PATH}?code={self._code}"
 
     async def launch(self, request: web.Request) -> web.Response:

@@ -25,7 +25,8 @@ _MIGRATIONS = "--migrations migrations --tool sql"
 def run(*, serve: bool, keep: bool) -> None:
     """Give the tour in a new temporary folder. Raises Refused if a step does not have its expected result."""
     signals.interrupt_once()
-    folder, is_serving = None, False
+    folder = None
+    is_serving = False
     try:
         with signals.deferred():
             folder = Path(tempfile.mkdtemp(prefix="matriarch-demo-")).resolve()

@@ -43,10 +43,12 @@ def check_migrations(facts: MigrationFacts) -> list[Check]:
         step = "See `matriarch doctor replication NAME`." if facts.resource else "Check the URL and the server."
         connectivity = Check("connectivity", "fail", facts.connection.message, step)
     history = facts.history
-    files, logs = list(_file_checks(facts)), list(_log_checks(facts))
+    files = list(_file_checks(facts))
+    logs = list(_log_checks(facts))
     if history is None:
         unknown = "The history was not compared with the files."
-        files, logs = files or [Check("files", "skip", unknown)], logs or [Check("logs", "skip", unknown)]
+        files = files or [Check("files", "skip", unknown)]
+        logs = logs or [Check("logs", "skip", unknown)]
     else:
         files = or_pass("files", files, f"{history.applied} applied, and none is pending, changed or missing.")
         logs = or_pass("logs", logs, "No migration has failed.")

@@ -76,7 +76,8 @@ def check_replication(facts: ReplicationFacts) -> list[Check]:
     }
     skipped = "There is no replica." if facts.nodes else "No node has reported its state."
     if stale_status.CONDITION in facts.conditions:
-        passed, skipped = dict.fromkeys(passed), "The status is stale."
+        passed = dict.fromkeys(passed)
+        skipped = "The status is stale."
     checks = []
     for name, detail in passed.items():
         own = [check for check in found if check.name == name]

@@ -70,7 +70,8 @@ async def _audit_one(kube: PodClient, cluster: Object) -> Audit:
 
 
 async def _audit_server(kube: PodClient, cluster: Object, *, shared_state: bool) -> Audit:
-    namespace, name = cluster["metadata"]["namespace"], cluster["metadata"]["name"]
+    namespace = cluster["metadata"]["namespace"]
+    name = cluster["metadata"]["name"]
     status = cluster.get("status", {})
     is_replica_cluster = not status.get("primary") and bool((status.get("replica") or {}).get("designatedPrimary"))
     require_server(cluster, replica=is_replica_cluster)

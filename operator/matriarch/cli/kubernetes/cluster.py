@@ -102,7 +102,8 @@ async def poll(
 
     Polling continues while the API server is unavailable.
     """
-    deadline, outage = time.monotonic() + timeout, ProgressNotes()
+    deadline = time.monotonic() + timeout
+    outage = ProgressNotes()
     while time.monotonic() < deadline:
         try:
             found = await kube.get(kind, namespace, name)
@@ -177,8 +178,11 @@ def status(name: str, namespace: str | None, *, as_json: bool) -> None:
 
 def render_status(obj: Object, now: datetime) -> str:
     """Format the output of `matriarch status`: health, instances, the last backup and warnings."""
-    meta, spec, state = obj["metadata"], obj["spec"], obj.get("status", {})
-    seen, generation = state.get("observedGeneration", -1), meta.get("generation")
+    meta = obj["metadata"]
+    spec = obj["spec"]
+    state = obj.get("status", {})
+    seen = state.get("observedGeneration", -1)
+    generation = meta.get("generation")
     file = state.get("sqlite") or {}
     engine = f"PostgreSQL {state.get('postgresVersion') or spec.get('version')}"
     if spec.get("engine") == "sqlite":
@@ -192,7 +196,8 @@ def render_status(obj: Object, now: datetime) -> str:
     stale = stale_status.is_stale(obj)
     lines += _member_lines(state.get("topology") or {}, stale=stale)
     for each in () if members(obj) else state.get("instanceStatuses") or ():
-        role, ready = each.get("role") or "none", _ready_label(each, stale=stale)
+        role = each.get("role") or "none"
+        ready = _ready_label(each, stale=stale)
         parts = [f"{role:<9}", each["name"], each.get("node") or "-", ready, "" if stale else each.get("state") or ""]
         if "sizeBytes" in file:
             parts.append(f"{size(file['sizeBytes'])}, {size(file['freeBytes'])} free")
@@ -307,7 +312,8 @@ def render_backups(found: list[Object]) -> str:
 
 
 def _warnings(backup: Object) -> list[str]:
-    name, warnings = backup["metadata"]["name"], backup.get("status", {}).get("warnings") or ()
+    name = backup["metadata"]["name"]
+    warnings = backup.get("status", {}).get("warnings") or ()
     return [terminal.printable(f"warning: {name}: {warning}") for warning in warnings]
 
 
@@ -339,7 +345,8 @@ def make_backup(name: str, options: BackupOptions, *, is_method_given: bool) -> 
 
 def cancel_hint(obj: Object) -> str:
     """Return the message for Ctrl-C, which explains how to cancel the Backup or Restore."""
-    kind, name = obj["kind"], obj["metadata"]["name"]
+    kind = obj["kind"]
+    name = obj["metadata"]["name"]
     cancel = f"{kubectl()} delete {kind.lower()} {name}"
     return f"if {kind} {name} was created, it continues in Kubernetes; `{cancel}` cancels it"
 
@@ -356,7 +363,8 @@ def make_restore(
 
     `application` holds the labels of workloads to stop during the restore, if any.
     """
-    to, database = options.new or cluster, options.only_database
+    to = options.new or cluster
+    database = options.only_database
     tables = {"names": options.table, "intoSchema": options.into_schema} if options.table else None
     confirmed: Object = {
         "confirm": f"{to}/{database}" if database else to,
@@ -409,7 +417,8 @@ def make_restore(
 
 async def create_restore(kube: Kube, restore: Object) -> Object:
     """Create the Restore. Raises Refused if an older CRD has dropped a field that narrows it."""
-    made, metadata = await kube.create(restore), restore["metadata"]
+    made = await kube.create(restore)
+    metadata = restore["metadata"]
     if dropped := sorted(restore["spec"].keys() - made["spec"].keys()):
         await kube.delete("Restore", metadata["namespace"], metadata["name"], uid=made["metadata"]["uid"])
         message = f"The installed Restore CRD has no field {dropped[0]}. Upgrade the operator and its CRDs."
@@ -427,7 +436,9 @@ async def parent_or_self(kube: Kube, namespace: str, cluster: str) -> str:
 
 async def wait_for(kube: Kube, obj: Object, timeout: float) -> Object:
     """Wait until a Backup or Restore completes or fails, and print its progress. Raises Unavailable on timeout."""
-    kind, meta, progress = obj["kind"], obj["metadata"], ProgressNotes()
+    kind = obj["kind"]
+    meta = obj["metadata"]
+    progress = ProgressNotes()
     async for found in poll(kube, kind, meta["namespace"], meta["name"], timeout):
         if is_true(found, "Complete") or is_true(found, "Failed"):
             return found

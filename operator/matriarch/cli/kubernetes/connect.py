@@ -44,7 +44,8 @@ class Login:
     def url(self, port: int, ca_file: Path | None) -> str:
         """Return the URL. node-postgres always verifies, and the operator's certificates name localhost."""
         password = "" if self.password is None else f":{quote(self.password, safe='')}"
-        user, database = quote(self.user, safe=""), quote(self.database, safe="")
+        user = quote(self.user, safe="")
+        database = quote(self.database, safe="")
         host, tls = (HOST, _UNVERIFIED) if ca_file is None else ("localhost", _VERIFIED + quote(str(ca_file)))
         return f"postgresql://{user}{password}@{host}:{port}/{database}?{tls}"
 
@@ -65,7 +66,8 @@ def save_ca(cluster: Object, ca: str) -> Path | None:
 
 def require_server(cluster: Object, *, replica: bool) -> None:
     """Refuse a cluster for which waiting would not help."""
-    name, spec = cluster["metadata"]["name"], cluster["spec"]
+    name = cluster["metadata"]["name"]
+    spec = cluster["spec"]
     if spec.get("engine") == "sqlite":
         raise Refused(
             f"{name} has engine sqlite, which has no server to connect to. See `matriarch inspect size {name}`, or "
@@ -143,8 +145,10 @@ def psql(name: str, namespace: str | None, arguments: Sequence[str], *, replica:
 
 
 def _psql_missing(cluster: Object) -> Refused:
-    meta, status = cluster["metadata"], cluster.get("status", {})
-    pod, database = status.get("primary") or f"{meta['name']}-1", (status.get("effective") or {}).get("database", "app")
+    meta = cluster["metadata"]
+    status = cluster.get("status", {})
+    pod = status.get("primary") or f"{meta['name']}-1"
+    database = (status.get("effective") or {}).get("database", "app")
     shell = f"{kubectl(meta['namespace'])} exec -it {pod} -- psql -h /run/matriarch/pg -U postgres"
     return Refused(
         "psql is not on the PATH. Install the PostgreSQL client (`apt install postgresql-client`, `brew install "
@@ -160,7 +164,8 @@ def psql_environment(inherited: Mapping[str, str], login: Login, port: int, fold
     Unlike PGPASSWORD, a password file is not sent to another server after `\\connect`.
     """
     fields = (pgpass_field(text) for text in (login.user, login.password or ""))
-    passwords, ca = folder / "pgpass", folder / "ca.crt"
+    passwords = folder / "pgpass"
+    ca = folder / "ca.crt"
     passwords.touch(mode=0o600)
     passwords.write_text(f"{HOST}:{port}:*:{':'.join(fields)}\n", encoding="utf-8")
     ca.write_text(login.ca, encoding="utf-8")
@@ -179,7 +184,8 @@ def psql_environment(inherited: Mapping[str, str], login: Login, port: int, fold
 
 
 async def _run(command: Sequence[str], environment: Mapping[str, str]) -> int:
-    loop, task = asyncio.get_running_loop(), asyncio.current_task()
+    loop = asyncio.get_running_loop()
+    task = asyncio.current_task()
     assert task is not None
     # The terminal sends Ctrl-C to psql too, which then needs the tunnel to cancel its query.
     loop.add_signal_handler(signal.SIGINT, lambda: None)

@@ -53,7 +53,8 @@ async def _check_area(kube: PodClient, cluster: Object, area: Area) -> list[Chec
         return check_replication(replication_facts(cluster))
     if area == "performance":
         return check_performance(await _performance_facts(Monitor(kube, cluster)))
-    kind, metadata = "Backup" if area == "backups" else "Migration", cluster["metadata"]
+    kind = "Backup" if area == "backups" else "Migration"
+    metadata = cluster["metadata"]
     try:
         found = [
             obj for obj in await kube.list(kind, metadata["namespace"]) if obj["spec"]["cluster"] == metadata["name"]
@@ -82,7 +83,8 @@ async def _restores(kube: Kube, namespace: str) -> list[Object]:
 async def _check_dependants(kube: Kube, cluster: Object, area: Area) -> list[Check]:
     if area not in _DEPENDANTS:
         return []
-    (kind, name, check), metadata = _DEPENDANTS[area], cluster["metadata"]
+    kind, name, check = _DEPENDANTS[area]
+    metadata = cluster["metadata"]
     try:
         found = await kube.list(kind, metadata["namespace"])
     except (Forbidden, NotFound):
@@ -101,7 +103,8 @@ def _faults(obj: Object) -> dict[str, Problem]:
 
 def check_predecessor(cluster: Object) -> list[Check]:
     """Report an earlier cluster of this name whose data was not restored, or cannot be."""
-    faults, phase = _faults(cluster), (cluster.get("status", {}).get("bootstrap") or {}).get("phase")
+    faults = _faults(cluster)
+    phase = (cluster.get("status", {}).get("bootstrap") or {}).get("phase")
     next_step = "`matriarch backups --store STORE` lists the folders with their dates and sizes."
     if phase in ("Searching", "Restoring") and "Stalled" in faults:
         return [Check("predecessor", "fail", faults["Stalled"].message, next_step)]
@@ -110,7 +113,8 @@ def check_predecessor(cluster: Object) -> list[Check]:
 
 
 def migration_facts(cluster: Object, migration: Object) -> MigrationFacts:
-    status, faults = migration.get("status", {}), _faults(migration)
+    status = migration.get("status", {})
+    faults = _faults(migration)
     unavailable = Problem(
         "Unavailable", condition(cluster, "Available").get("message") or "The cluster has no primary."
     )
@@ -158,7 +162,8 @@ def _rollback_backup(cluster: Object, migration: Object) -> str | None:
 
 
 def backup_facts(cluster: Object, backups: Sequence[Object], now: datetime) -> BackupFacts:
-    faults, state = _faults(cluster), cluster.get("status", {}).get("backup") or {}
+    faults = _faults(cluster)
+    state = cluster.get("status", {}).get("backup") or {}
     # Each store has its own schedule, so a success in one store does not make up for a failure in another.
     newest: dict[str | None, Object] = {}
     for backup in sorted(backups, key=lambda backup: backup["metadata"].get("creationTimestamp") or ""):
@@ -168,7 +173,8 @@ def backup_facts(cluster: Object, backups: Sequence[Object], now: datetime) -> B
     warnings = [faults[kind] for kind in _BACKUP_WARNINGS if kind in faults]
     failed_job = None
     for backup in newest.values():
-        name, status = backup["metadata"]["name"], backup["status"]
+        name = backup["metadata"]["name"]
+        status = backup["status"]
         warnings += [Problem("", f"{name}: {text}") for text in status.get("warnings") or ()]
         if not is_true(backup, "Complete"):
             problems = [problem for problem in problems if problem.reason != "LastBackupFailed"]
@@ -204,7 +210,8 @@ def replication_facts(cluster: Object) -> ReplicationFacts:
         for each in status.get("instanceStatuses") or ()
     )
     pending = tuple(status.get("pendingRestart") or ())
-    failed_over, cause = status.get("lastFailoverAt"), status.get("lastFailoverCause", "Its cause was not recorded.")
+    failed_over = status.get("lastFailoverAt")
+    cause = status.get("lastFailoverCause", "Its cause was not recorded.")
     return ReplicationFacts(
         cluster["metadata"]["name"],
         nodes,
@@ -219,7 +226,8 @@ def replication_facts(cluster: Object) -> ReplicationFacts:
 
 async def _performance_facts(monitor: Monitor) -> PerformanceFacts:
     try:
-        report, history = await monitor.report(), await monitor.history(300)
+        report = await monitor.report()
+        history = await monitor.history(300)
     except MatriarchError as error:
         return PerformanceFacts(Problem.of(error))
     return PerformanceFacts(report, next((p for p in reversed(history.points) if p.instance == monitor.pod), None))

@@ -60,7 +60,8 @@ def parse_entry(line: str, pod: str, container: str, previous: Entry | None) -> 
         fields = None
     if fields is not None and isinstance(message := fields.get("message", fields.get("msg")), str):
         return Entry(time, pod, container, level_named(str(fields.get("level"))) or "info", message, fields)
-    word, continuation = _LEVEL_WORD.search(text, 0, 200), _CONTINUATION.match(text)
+    word = _LEVEL_WORD.search(text, 0, 200)
+    continuation = _CONTINUATION.match(text)
     if word is None and (cut := re.match(r'\{"time": "[^"]*", "level": "(\w+)"', text)):  # an overlong JSON line
         return Entry(time, pod, container, level_named(cut[1]) or "info", text)
     if previous is not None and continuation and (word is None or word.start() >= continuation.end()):

@@ -42,7 +42,8 @@ def cluster_labels(name: str) -> dict[str, str]:
 def containers_of(pod: Object) -> Iterator[Container]:
     status = pod.get("status", {})
     for each in (*(status.get("initContainerStatuses") or ()), *(status.get("containerStatuses") or ())):
-        state, last = each.get("state") or {}, (each.get("lastState") or {}).get("terminated")
+        state = each.get("state") or {}
+        last = (each.get("lastState") or {}).get("terminated")
         if "running" in state:
             yield Container(pod["metadata"]["name"], each["name"], None, bool(last))
         elif run := state.get("terminated") or last:  # a container that waits to restart shows its last run
@@ -79,8 +80,12 @@ class LogReader:
         level: str,
         members: Iterable[str] = (),
     ) -> None:
-        self._kube, self._namespace, self._clusters = kube, namespace, (cluster, *members)
-        self._pod, self._since, self._levels = pod, since, LEVELS[LEVELS.index(level) :]
+        self._kube = kube
+        self._namespace = namespace
+        self._clusters = (cluster, *members)
+        self._pod = pod
+        self._since = since
+        self._levels = LEVELS[LEVELS.index(level) :]
         self._positions: dict[tuple[str, str], datetime] = {}
         self._finished: set[Container] = set()
         self.incomplete = False
@@ -140,12 +145,14 @@ class LogReader:
                     if error is not None and (isinstance(error, Forbidden) or not isinstance(error, MatriarchError)):
                         raise error
                 try:
-                    containers, failing = await self.containers(), False
+                    containers = await self.containers()
+                    failing = False
                     self._finished &= set(containers)
                 except Unavailable as unavailable:
                     if not failing:
                         note(printable(f"{unavailable}; retrying"))
-                    containers, failing = [], True
+                    containers = []
+                    failing = True
                 for each in containers:
                     if (each.pod, each.name) not in streams and each not in self._finished:
                         streams[each.pod, each.name] = asyncio.create_task(self._read(each, emit, {"follow": "true"}))

@@ -78,7 +78,8 @@ async def _wait(kube: Kube, namespace: str, name: str, request: str, timeout: fl
     progress = ProgressNotes()
     await asyncio.sleep(POLL_SECONDS)  # Let the controller update Ready.
     async for schedule in poll(kube, KIND, namespace, name, timeout, POLL_SECONDS):
-        status, ready = schedule.get("status") or {}, condition(schedule, "Ready")
+        status = schedule.get("status") or {}
+        ready = condition(schedule, "Ready")
         for report in status.get("reports") or ():
             if report.get("request") == request:
                 return await _read_report(kube, namespace, report["configMap"])

@@ -109,7 +109,8 @@ class Monitor:
             raise self._unreachable(body[:300].decode(errors="replace") if status != 200 else "invalid JSON") from None
 
     def _error(self, status: int, document: Any) -> MatriarchError:
-        reason, message = str(document.get("reason") or "Unavailable"), str(document.get("message"))
+        reason = str(document.get("reason") or "Unavailable")
+        message = str(document.get("message"))
         if document.get("kind") != "Status":  # The monitor sent it.
             return (Unavailable if status >= 500 else Refused)(message, reason=reason)
         if status in (401, 403):

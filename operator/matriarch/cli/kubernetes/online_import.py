@@ -75,7 +75,8 @@ def run(arguments: ImportArguments, namespace: str | None, *, as_json: bool, tim
 
 
 def render(resource: Object, action: str) -> str:
-    status, ready = status_of(resource), condition(resource, "Ready")
+    status = status_of(resource)
+    ready = condition(resource, "Ready")
     facts = {
         "Import": resource["metadata"]["name"],
         "Phase": status.get("phase"),
@@ -108,7 +109,8 @@ def _has_failed(resource: Object, action: str) -> bool:
 
 async def _find(kube: Kube, namespace: str, arguments: ImportArguments) -> Object | None:
     """Return the Import, or None if it is to be created. Refuse an action that does not fit its phase."""
-    name, action = arguments.name, arguments.action
+    name = arguments.name
+    action = arguments.action
     named = [i for i in await kube.list("Import", namespace) if i["metadata"]["name"] == name or side_of(i, name)]
     if not named:
         if action in ("check", "start") and arguments.source:
@@ -116,7 +118,8 @@ async def _find(kube: Kube, namespace: str, arguments: ImportArguments) -> Objec
         advice = f"Create one with `matriarch import start {name} --url URL`."
         raise Refused(f"{name} has no Import in namespace {namespace}. {advice}", reason="NotFound")
     found = min(named, key=lambda each: (is_finished(each), each["metadata"]["name"] != name))
-    own, phase = found["metadata"]["name"], status_of(found).get("phase", "NotStarted")
+    own = found["metadata"]["name"]
+    phase = status_of(found).get("phase", "NotStarted")
     if arguments.source and arguments.source != await _source_of(kube, namespace, found):
         raise Refused(f"Import {own} has another source. Leave out --url, or delete that Import.", reason="BadSpec")
     if not can_request(_STAGES.get(action, action), phase):
@@ -132,7 +135,8 @@ async def _source_of(kube: Kube, namespace: str, resource: Object) -> str:
 
 
 async def _execute(kube: Kube, namespace: str, arguments: ImportArguments, found: Object | None) -> Object:
-    action, token = arguments.action, str(time.time_ns() // 1000)
+    action = arguments.action
+    token = str(time.time_ns() // 1000)
     name = found["metadata"]["name"] if found else arguments.name
     if found is not None and action == "status":
         return found
@@ -170,7 +174,8 @@ def _spec(arguments: ImportArguments) -> Object:
 
 async def _create(kube: Kube, namespace: str, arguments: ImportArguments, initial: Object) -> None:
     """A URL goes into a Secret that is deleted with the Import."""
-    name, source = arguments.name, arguments.source or ""
+    name = arguments.name
+    source = arguments.source or ""
     secret = None if names.NAME.fullmatch(source) else f"{name}-source-{time.time_ns() // 1000:x}"
     for cluster in (name,) if secret else (name, source):
         await get_cluster(kube, namespace, cluster)
@@ -184,7 +189,8 @@ async def _create(kube: Kube, namespace: str, arguments: ImportArguments, initia
 
 
 async def _cancel(kube: Kube, namespace: str, resource: Object) -> Object:
-    name, uid = resource["metadata"]["name"], resource["metadata"]["uid"]
+    name = resource["metadata"]["name"]
+    uid = resource["metadata"]["uid"]
     await kube.delete("Import", namespace, name, uid=uid)
     await _wait(kube, namespace, name, lambda each: not each)
     for event in await kube.list("Event", namespace, fields={"involvedObject.uid": uid, "reason": "CleanupIncomplete"}):
@@ -196,7 +202,8 @@ async def _wait(
     kube: Kube, namespace: str, name: str, is_done: Callable[[Object], bool], *, is_quiet: bool = False
 ) -> Object:
     """`is_done` receives an empty object once the Import is deleted."""
-    deadline, progress = time.monotonic() + PATIENCE, ProgressNotes()
+    deadline = time.monotonic() + PATIENCE
+    progress = ProgressNotes()
     while time.monotonic() < deadline:
         await asyncio.sleep(POLL_SECONDS)
         resource = await kube.get("Import", namespace, name) or {}

@@ -112,7 +112,8 @@ def runs_users_sql(obj: Object) -> bool:
 
 def redact_entry(entry: Entry, *, users_sql: bool) -> dict[str, Any]:
     """Return a log entry as a document. `users_sql` is `runs_users_sql` of its Pod."""
-    fields, message = entry.fields or {}, entry.message
+    fields = entry.fields or {}
+    message = entry.message
     logger = str(fields.get("logger"))
     document: dict[str, Any] = {"time": entry.time.isoformat(timespec="milliseconds"), "level": entry.level}
     if logger == "postgres" or logger.startswith(_OWN_LOGGERS):

@@ -101,7 +101,8 @@ def _new_file(path: Path) -> Iterator[BinaryIO]:
 def write_archive(bundle: Bundle, folder: str, output: BinaryIO) -> None:
     with tarfile.open(fileobj=output, mode="w:gz") as archive:
         for name, text in sorted(bundle.files.items()):
-            data, member = text.encode(), tarfile.TarInfo(f"{folder}/{name}")
+            data = text.encode()
+            member = tarfile.TarInfo(f"{folder}/{name}")
             member.size, member.mtime = len(data), int(datetime.now(UTC).timestamp())
             archive.addfile(member, io.BytesIO(data))
 
@@ -142,7 +143,8 @@ async def _add_versions(bundle: Bundle, kube: PodClient, cluster: Object) -> Non
 
 async def _add_resources(bundle: Bundle, kube: PodClient, cluster: Object) -> list[Object]:
     """Add the cluster's objects and their events, and return its Pods."""
-    name, namespace = cluster["metadata"]["name"], cluster["metadata"]["namespace"]
+    name = cluster["metadata"]["name"]
+    namespace = cluster["metadata"]["namespace"]
     found: dict[str, list[Object]] = {}
 
     def if_related(restore: Object) -> Object | None:

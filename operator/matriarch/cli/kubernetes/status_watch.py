@@ -28,10 +28,13 @@ def watch(name: str, namespace: str | None, *, as_json: bool) -> None:
 
 async def watch_status(kube: Kube, namespace: str, name: str, *, as_json: bool, redraw: bool) -> None:
     """Redraw the status, or print it whenever it changes. Raise Refused when the cluster is deleted."""
-    began, shown, failing = datetime.now(UTC), None, False
+    began = datetime.now(UTC)
+    shown = None
+    failing = False
     while True:
         try:
-            cluster, failing = await get_current_cluster(kube, namespace, name), False
+            cluster = await get_current_cluster(kube, namespace, name)
+            failing = False
         except Unavailable as error:
             if shown is None:
                 raise
@@ -40,7 +43,8 @@ async def watch_status(kube: Kube, namespace: str, name: str, *, as_json: bool, 
             failing = True
         else:
             # With a fixed time, the growing age of the last backup is not a change.
-            state, now = json.dumps(cluster) if as_json else render_status(cluster, began), datetime.now(UTC)
+            state = json.dumps(cluster) if as_json else render_status(cluster, began)
+            now = datetime.now(UTC)
             if redraw or state != shown:
                 heading = f"{_CLEAR_SCREEN if redraw else ''}{now:%Y-%m-%d %H:%M:%S} UTC"
                 show(state if as_json else f"{heading}\n{render_status(cluster, now)}\n")

@@ -25,7 +25,8 @@ class _InstanceTunnel(Tunnel):
 
     def __init__(self, kube: PodClient, namespace: str, cluster: str, instance: str) -> None:
         super().__init__(kube, namespace, cluster, replica=True)
-        self._instance, self.role = instance, "server"
+        self._instance = instance
+        self.role = "server"
 
     async def _routed_pods(self) -> list[str]:
         return [self._instance]

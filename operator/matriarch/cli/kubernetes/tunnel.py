@@ -52,8 +52,12 @@ class Tunnel:
         timeout: float = WAIT_SECONDS,
         verbose: bool = False,
     ) -> None:
-        self._kube, self._namespace, self._cluster = kube, namespace, cluster
-        self._replica, self._timeout, self._verbose = replica, timeout, verbose
+        self._kube = kube
+        self._namespace = namespace
+        self._cluster = cluster
+        self._replica = replica
+        self._timeout = timeout
+        self._verbose = verbose
         self._clients: dict[asyncio.Task[None], _Client] = {}
         self.role = "replica" if replica else "primary"
         self.pod: str | None = None
@@ -102,7 +106,8 @@ class Tunnel:
 
     async def _connect(self, client: _Client | None) -> None:
         """Serve a client, and retry until a server replies. Without a client, only check that a port-forward opens."""
-        began, announced = time.monotonic(), False
+        began = time.monotonic()
+        announced = False
         while True:
             try:
                 pod = await self._choose_pod()

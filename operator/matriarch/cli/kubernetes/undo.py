@@ -52,7 +52,8 @@ def undo(name: str, since: datetime, until: datetime | None, options: UndoOption
 
     async def work(kube: PodClient, here: str) -> tuple[Object, UndoReport | None]:
         backup = choose_source(await kubernetes.get_cluster(kube, here, name), await kube.list("Backup", here))
-        restore["metadata"]["namespace"], restore["spec"]["source"] = here, {"backup": {"name": backup}}
+        restore["metadata"]["namespace"] = here
+        restore["spec"]["source"] = {"backup": {"name": backup}}
         made = await kubernetes.create_restore(kube, restore)
         fetch = asyncio.create_task(_fetch_report(kube, here, made["metadata"]["name"], token))
         try:
@@ -77,7 +78,8 @@ def undo(name: str, since: datetime, until: datetime | None, options: UndoOption
 
 def choose_source(cluster: Object, backups: list[Object]) -> str:
     """Return the newest physical Backup beside the WAL archive. It locates the store; the Job may use an older one."""
-    name, archive = cluster["metadata"]["name"], status(cluster).get("walArchive", {}).get("store")
+    name = cluster["metadata"]["name"]
+    archive = status(cluster).get("walArchive", {}).get("store")
     instead = f"Get the old rows with `matriarch restore {name} --table T --into-schema S`."
     if members(cluster) or PARENT_LABEL in cluster["metadata"].get("labels", {}):
         message = "Undo does not support multi-primary or sharded clusters. Restore into a new cluster with --as."

@@ -58,7 +58,8 @@ def home(name: str, namespace: str | None, to: str | None, *, as_json: bool, tim
 
 async def move_home(kube: Kube, obj: Object, writer: str, timeout: float) -> Object:
     """Change the spec, and return the cluster once clients reach the new home. Raises Refused or Unavailable."""
-    namespace, name = obj["metadata"]["namespace"], obj["metadata"]["name"]
+    namespace = obj["metadata"]["namespace"]
+    name = obj["metadata"]["name"]
     active = [member["name"] for member in members(obj) if member["state"] == "Active"]
     if writer not in active:
         raise Refused(
@@ -88,7 +89,8 @@ async def move_home(kube: Kube, obj: Object, writer: str, timeout: float) -> Obj
 
 def check_repair(obj: Object, writer: str) -> None:
     """Raises Refused if the resource already shows that the repair cannot run."""
-    name, writers = obj["metadata"]["name"], [member["name"] for member in members(obj)]
+    name = obj["metadata"]["name"]
+    writers = [member["name"] for member in members(obj)]
     run = _comparison(obj).get("run")
     if writer not in writers:
         raise Refused(f"{name} has no writer {writer}. Choose {' or '.join(writers)}.", reason="NotFound")
@@ -108,7 +110,9 @@ async def _get_writers(kube: Kube, namespace: str, name: str) -> Object:
 async def request_run(kube: Kube, namespace: str, name: str, annotation: str, request: str, timeout: float) -> Object:
     """Request a run, and return the cluster once it has finished. Raises Unavailable or Refused."""
     await cluster.annotate(kube, namespace, name, annotation, request)
-    progress, accepted, idle_seconds = ProgressNotes(), False, 0.0
+    progress = ProgressNotes()
+    accepted = False
+    idle_seconds = 0.0
     async for found in cluster.poll(kube, "DatabaseCluster", namespace, name, timeout, POLL_SECONDS):
         run = _comparison(found).get("run") or {}
         accepted = run.get("request") == request
@@ -140,8 +144,10 @@ def _findings(result: Object) -> str:
 
 
 def _show(obj: Object, *, as_json: bool) -> None:
-    status, verdict = _comparison(obj), cluster.condition(obj, CONDITION)
-    run, result = status["run"], status.get("result") or {}
+    status = _comparison(obj)
+    verdict = cluster.condition(obj, CONDITION)
+    run = status["run"]
+    result = status.get("result") or {}
     if as_json:
         show_json(status)
     if run["phase"] == "Failed":

@@ -106,7 +106,8 @@ def django_url(database: Mapping[str, Any]) -> str:
     )
     options = {key: value for key, value in database.get("OPTIONS", {}).items() if isinstance(value, str)}
     if port and not host:
-        options["port"], port = port, ""
+        options["port"] = port
+        port = ""
     login = f"{user}{password and ':'}{password}"
     query = urlencode(options, quote_via=quote)
     return f"postgresql://{login}{login and '@'}{host}{port and ':'}{port}/{name}{query and '?'}{query}"

@@ -54,7 +54,8 @@ def set_up(url: str | None, store: str | None, *, yes: bool) -> None:
     if project.root != Path.cwd() and (url or detect_tool(Path.cwd())):  # another application in the same repository
         project = Project(Path.cwd())
     with contextlib.chdir(project.root):
-        additions, tool = _Additions(), detect_tool(project.root)
+        additions = _Additions()
+        tool = detect_tool(project.root)
         database = _plan_database(project, url, tool, additions)
         _plan_migrations(project, tool, additions)
         specs = _plan_stores(project, store, additions)
@@ -206,7 +207,9 @@ def _verify(access: StoreAccess) -> None:
     def work() -> None:
         store = access.open()
         known = catalog.read_catalog(store)
-        newest, tracker, stop = known.manifests[0], access.tracker, access.stop
+        newest = known.manifests[0]
+        tracker = access.tracker
+        stop = access.stop
         read = verify_backup(store, known, newest, access.keys, allow_unencrypted=True, tracker=tracker, stop=stop)
         if read.fault is not None:
             raise Refused(f"{newest.body.name} is damaged. Run `matriarch verify`.", reason="LastBackupUnrestorable")

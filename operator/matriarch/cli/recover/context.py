@@ -42,7 +42,8 @@ class Context:
 
         Polling continues while the API server is unavailable. Raises Unavailable after the timeout.
         """
-        progress, message = ProgressNotes(), "the API server is unavailable"
+        progress = ProgressNotes()
+        message = "the API server is unavailable"
         async for cluster in poll(self.kube, "DatabaseCluster", self.namespace, name, self.timeout, POLL_SECONDS):
             message = "the operator has not seen the latest change yet"
             if (cluster.get("status") or {}).get("observedGeneration") == cluster["metadata"]["generation"]:

@@ -117,11 +117,14 @@ def client_access(cluster: Object) -> Object:
 
 def read_cluster(cluster: Object) -> Cluster:
     """Read everything but the instances from a DatabaseCluster."""
-    spec, status = cluster["spec"], cluster.get("status") or {}
-    leadership, replica = status.get("leadership") or {}, status.get("replica") or {}
+    spec = cluster["spec"]
+    status = cluster.get("status") or {}
+    leadership = status.get("leadership") or {}
+    replica = status.get("replica") or {}
     archive = status.get("walArchive") or (status.get("sqlite") or {}).get("shipping") or {}
     automatic = (status.get("backup") or {}).get("archive") or {}
-    available, objectives = condition(cluster, "Available"), status.get("objectives") or {}
+    available = condition(cluster, "Available")
+    objectives = status.get("objectives") or {}
     since = available.get("lastTransitionTime") if available.get("status") == "False" else None
     annotations = cluster["metadata"].get("annotations") or {}
     return Cluster(

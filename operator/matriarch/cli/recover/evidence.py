@@ -27,7 +27,8 @@ _LOG_QUERY = {"timestamps": "true", "limitBytes": str(256 << 20)}
 
 async def keep_backups(context: Context, step: Step) -> StepResult:
     """WAL expiry needs no change, because it keeps all WAL since the oldest physical backup."""
-    kube, namespace = context.kube, context.namespace
+    kube = context.kube
+    namespace = context.namespace
     schedules = [
         each for each in await kube.list("BackupSchedule", namespace) if each["spec"]["cluster"] == step.subject
     ]
@@ -86,7 +87,8 @@ async def _save_sessions(context: Context, pod: str, file: Path) -> None:
 
 async def _retain_volumes(context: Context, cluster: str) -> list[str]:
     """Keep the data even if a PVC or the namespace is deleted. Return what could not be done."""
-    kube, problems = context.kube, []
+    kube = context.kube
+    problems = []
     for claim in await kube.list("PersistentVolumeClaim", context.namespace, {names.CLUSTER_LABEL: cluster}):
         await kube.patch("PersistentVolumeClaim", context.namespace, claim["metadata"]["name"], _EVIDENCE)
         if volume := claim["spec"].get("volumeName"):

@@ -72,7 +72,9 @@ async def await_primary(context: Context, step: Step) -> StepResult:
 
 async def reclone(context: Context, step: Step) -> StepResult:
     """Delete only the volume that was diagnosed, and only while another instance is the running primary."""
-    kube, namespace, name = context.kube, context.namespace, step.subject
+    kube = context.kube
+    namespace = context.namespace
+    name = step.subject
     async for cluster in context.poll_cluster(context.cluster, f"a primary other than {name}"):
         claim = await kube.get("PersistentVolumeClaim", namespace, name)
         if claim is not None and claim["metadata"]["uid"] != step.details["volumeUid"]:

@@ -40,7 +40,8 @@ _END_SESSIONS = """
 
 def isolation_policy(cluster: Object) -> Object:
     """Allow only the traffic of the cluster's own Pods, the operator, DNS, the API server and the stores."""
-    name, namespace = cluster["metadata"]["name"], cluster["metadata"]["namespace"]
+    name = cluster["metadata"]["name"]
+    namespace = cluster["metadata"]["namespace"]
     own_pods = {"matchLabels": {names.CLUSTER_LABEL: name}}
     ports = set(_API_PORTS)
     for store in (cluster["spec"].get("backup") or {}).get("stores") or ():
@@ -69,7 +70,8 @@ async def isolate(context: Context, step: Step) -> StepResult:
             "spec": {"pgHba": REJECT_CLIENTS, "superuserAccess": None},
         },
     )
-    policy, problems = isolation_policy(cluster), []
+    policy = isolation_policy(cluster)
+    problems = []
     try:
         await context.kube.apply(policy, manager=MANAGER)
     except Forbidden as error:

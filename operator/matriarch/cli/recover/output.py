@@ -21,7 +21,8 @@ def format_plan(journal: Journal) -> str:
 
 
 def format_outcome(journal: Journal) -> str:
-    plan, results = journal.plan, journal.results
+    plan = journal.plan
+    results = journal.results
     rows = [
         _row("Recovery time", "", recovery_time(plan, results)),
         _row("Data loss", "up to ", data_loss(plan, results)),
@@ -32,7 +33,8 @@ def format_outcome(journal: Journal) -> str:
 
 
 def to_document(journal: Journal) -> Object:
-    plan, results = journal.plan, journal.results
+    plan = journal.plan
+    results = journal.results
     state = "Failed" if journal.failure else "Complete" if not journal.is_open else "Started" if results else "Planned"
     steps: list[Object] = [
         {"action": step.action, "subject": step.subject, "description": step.describe()} for step in plan.steps

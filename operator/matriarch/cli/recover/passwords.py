@@ -32,7 +32,9 @@ _SUPERUSERS = "SELECT rolname FROM pg_roles WHERE rolsuper AND rolname <> 'postg
 
 
 async def replace_passwords(context: Context, step: Step) -> StepResult:
-    kube, namespace, name = context.kube, context.namespace, step.subject
+    kube = context.kube
+    namespace = context.namespace
+    name = step.subject
     primary = await context.wait_for_primary(name)
     cluster = await get_cluster(kube, namespace, name)
     application = pki.text(await kube.get("Secret", namespace, names.app_secret(name)), "username")

@@ -25,7 +25,8 @@ def restore_manifest(namespace: str, step: Step) -> Object:
 
 
 async def restore(context: Context, step: Step) -> StepResult:
-    kube, name = context.kube, step.details["name"]
+    kube = context.kube
+    name = step.details["name"]
     found = await kube.get("Restore", context.namespace, name)
     found = await wait_for(kube, found or await kube.create(restore_manifest(context.namespace, step)), context.timeout)
     if is_true(found, "Failed"):

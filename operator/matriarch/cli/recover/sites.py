@@ -43,10 +43,13 @@ async def _read(site: Context) -> Object:
 
 async def share_password(context: Context, step: Step) -> StepResult:
     """A promoted cluster sets the password of its own Secret, which would lock out the existing clients."""
-    kube, namespace, name = context.kube, context.namespace, names.app_secret(step.subject)
+    kube = context.kube
+    namespace = context.namespace
+    name = names.app_secret(step.subject)
     async with _first_site(context, step) as first:
         source = await first.kube.get("Secret", first.namespace, names.app_secret(first.cluster))
-    own, password = await kube.get("Secret", namespace, name), pki.text(source, "password")
+    own = await kube.get("Secret", namespace, name)
+    password = pki.text(source, "password")
     username = pki.text(source, "username")  # after a rotation, one of the owner's login roles
     if not password or acting_role(pki.text(own, "username")) != acting_role(username):
         return done(f"The password was not copied, because the Secret {name} is for another role.")
@@ -117,7 +120,8 @@ def _refusal(cluster: Object, reason: str) -> str:
 
 async def route_clients(context: Context, step: Step) -> StepResult:
     """Publish the names here, and withdraw or redirect them at the first site if it responds."""
-    service, dns_name = step.details["service"], step.details["dnsName"]
+    service = step.details["service"]
+    dns_name = step.details["dnsName"]
     notes = await _publish(context, step, names.write_host(context.cluster, context.namespace), dns_name)
     if "peer" in step.details:
         try:
@@ -134,7 +138,10 @@ async def route_clients(context: Context, step: Step) -> StepResult:
 
 async def _publish(site: Context, step: Step, primary_host: str, dns_name: str | None) -> list[str]:
     """Point one site's Service at `primary_host`, and set or remove its DNS name. Return what remains to be done."""
-    kube, namespace, service, notes = site.kube, site.namespace, step.details["service"], []
+    kube = site.kube
+    namespace = site.namespace
+    service = step.details["service"]
+    notes = []
     if service and (target := external_name(primary_host)):
         spec = {"type": "ExternalName", "externalName": target}
         metadata = {"name": service, "namespace": namespace}

@@ -124,7 +124,8 @@ class LocalBackend:
         self._check(selection)
         stores = {store for store, _ in await self.repository.stored()}
         good = [manifest for store in stores for manifest in (await store.contents.get()).good]
-        policy, times = self._settings.backups, sorted(map(responses.finished, good))
+        policy = self._settings.backups
+        times = sorted(map(responses.finished, good))
         schedules: list[models.Schedule] = []
         if policy.cron is not None and (next_run := policy.next_run(datetime.now(UTC))) is not None:
             schedules.append({
@@ -246,7 +247,9 @@ class LocalBackend:
 
     async def _health(self, read: Callable[[StoreReader], Awaitable[StoreContents]]) -> models.Health:
         """Return the health of the first store that has a problem, or else of the first store."""
-        stores, policy, found = self.repository.stores, self._settings.backups, []
+        stores = self.repository.stores
+        policy = self._settings.backups
+        found = []
         if not stores:
             health = responses.backup_health(self.name, StoreContents(problem=NO_STORE), (), policy, datetime.now(UTC))
             health["conditions"][0]["reason"] = "NoStore"

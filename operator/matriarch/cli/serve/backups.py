@@ -114,7 +114,8 @@ class Backups:
         operation.tracker, operation.stop = ProgressTracker(), StopFlag()  # A failed backup may have set the flag.
         transfer = self._transfer(operation, store)
         opened = await self._database.backup(task, transfer)
-        operation.manifest, body = operation.manifest or opened.manifest, opened.body
+        operation.manifest = operation.manifest or opened.manifest
+        body = opened.body
         operation.pending_stores.remove(store.address)
         if operation.is_scheduled:
             await self._apply_retention(transfer)

@@ -24,7 +24,8 @@ async def notify(url: str, database: str, operation: Operation, operations: Oper
         "failedStores": operation.pending_stores,
         "text": f"The backup of {database} {'is complete' if ok else 'failed'}. {operation.message}",
     }
-    url, problem = url.replace("{status}", "0" if ok else "1"), ""
+    url = url.replace("{status}", "0" if ok else "1")
+    problem = ""
     async with aiohttp.ClientSession(timeout=aiohttp.ClientTimeout(TIMEOUT), trust_env=True) as session:
         for pause in PAUSES:
             await asyncio.sleep(pause)

@@ -74,12 +74,14 @@ class Operations:
             self._task.cancel()
             await asyncio.wait([self._task])
             if operation.completed is None:
-                operation.message, operation.state = "Cancelled for a restore, or because the server stops.", "Failed"
+                operation.message = "Cancelled for a restore, or because the server stops."
+                operation.state = "Failed"
                 self._finish(operation)
 
     def record(self, subject: str, reason: str, message: str, *, warning: bool = False) -> None:
         """Add an event, and print it."""
-        time, kind = timestamp(datetime.now(UTC)), "Warning" if warning else "Normal"
+        time = timestamp(datetime.now(UTC))
+        kind = "Warning" if warning else "Normal"
         self.events.appendleft(
             {"time": time, "type": kind, "reason": reason, "message": message, "object": subject, "count": 1}
         )
@@ -87,17 +89,21 @@ class Operations:
 
     async def _run(self, operation: Operation, work: Callable[[], Awaitable[str]]) -> None:
         try:
-            operation.message, operation.state = await work(), "Complete"
+            operation.message = await work()
+            operation.state = "Complete"
         except MatriarchError as error:
-            operation.message, operation.state = str(error), "Failed"
+            operation.message = str(error)
+            operation.state = "Failed"
         except Exception:  # a bug must not block all later operations
             log.exception("%s %s failed", operation.kind, operation.name)
-            operation.message, operation.state = "Internal error: see the server's output for details.", "Failed"
+            operation.message = "Internal error: see the server's output for details."
+            operation.state = "Failed"
         self._finish(operation)
 
     def _finish(self, operation: Operation) -> None:
         operation.completed = datetime.now(UTC)
         operation.ended.set()
         self._on_finished(operation)
-        subject, reason = f"{operation.kind}/{operation.name}", operation.kind + operation.state
+        subject = f"{operation.kind}/{operation.name}"
+        reason = operation.kind + operation.state
         self.record(subject, reason, operation.message, warning=operation.state == "Failed")

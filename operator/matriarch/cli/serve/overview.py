@@ -17,10 +17,12 @@ _CLOSED_BY_IMPORT = (
 def overview(name: str, database: Database, result: Probe | MatriarchError, backups: models.Health) -> models.Overview:
     """`result` is the outcome of the latest probe."""
     if isinstance(result, Probe):
-        probe, available = result, _condition("Available", "Responding", f"{database.address} responds.", ok=True)
+        probe = result
+        available = _condition("Available", "Responding", f"{database.address} responds.", ok=True)
     else:
         reason = getattr(result, "reason", "Unavailable")
-        probe, available = Probe("", [], _NO_STORAGE), _condition("Available", reason, str(result), ok=False)
+        probe = Probe("", [], _NO_STORAGE)
+        available = _condition("Available", reason, str(result), ok=False)
     backed_up = _condition(
         "BackupHealthy", backups["conditions"][0]["reason"], backups["message"], ok=backups["healthy"]
     )

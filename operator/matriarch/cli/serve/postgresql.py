@@ -73,7 +73,8 @@ class PostgresDatabase:
 
     def backup_task(self, task: BackupTask, options: Mapping[str, Any]) -> BackupTask:
         refuse_options(options, ("method", "format", "jobs"))
-        form, jobs = options.get("format", task.form), options.get("jobs", task.jobs)
+        form = options.get("format", task.form)
+        jobs = options.get("jobs", task.jobs)
         if "jobs" in options and (form != "directory" or not 1 <= jobs <= MAX_JOBS):
             raise Refused(f"jobs must be from 1 to {MAX_JOBS}, and needs the directory format.", reason="BadRequest")
         return replace(task, databases=self._databases, form=form, jobs=jobs)
@@ -97,7 +98,8 @@ def _replica(row: asyncpg.Record, number: int, upstream: str) -> models.Node:
     replica = node(row["name"], f"slave-{number}", "replica")
     replica["upstream"], replica["voter"], replica["lsn"] = upstream, bool(row["synchronous"]), row["lsn"]
     if row["state"] not in (None, "streaming"):
-        replica["state"], replica["ready"] = row["state"], False
+        replica["state"] = row["state"]
+        replica["ready"] = False
     if row["lag_bytes"] is not None:
         replica["lagBytes"], replica["lagSeconds"] = max(0, row["lag_bytes"]), row["lag_seconds"] or 0.0
     return replica

@@ -30,7 +30,8 @@ def finished(manifest: Manifest) -> models.Time:
 
 
 def stored_backup(cluster: str, stored: StoredBackup, *, verified: bool = False) -> models.Backup:
-    manifest, body = stored.manifest, stored.manifest.body
+    manifest = stored.manifest
+    body = stored.manifest.body
     operation = Operation(
         "Backup",
         backup_name(manifest),
@@ -115,20 +116,29 @@ def backup_health(
     """Return the health response. `attempts` are this process's backups, newest first."""
     newest = next(iter(contents.good), None)
     failure = next((attempt for attempt in attempts if attempt.state == "Failed"), None)
-    healthy, reason, message = False, "BackedUp", ""
+    healthy = False
+    reason = "BackedUp"
+    message = ""
     if contents.problem is not None:
-        reason, message = "StoreDamaged" if contents.readable else "StoreUnavailable", contents.problem
+        reason = "StoreDamaged" if contents.readable else "StoreUnavailable"
+        message = contents.problem
     elif policy.lacks_key:
-        reason, message = "KeyMissing", NO_KEY
+        reason = "KeyMissing"
+        message = NO_KEY
     elif failure is not None and (newest is None or failure.started > parse_timestamp(newest.body.finished)):
-        reason, message = "LastBackupFailed", failure.message
+        reason = "LastBackupFailed"
+        message = failure.message
     elif newest is None:
-        reason, message = "NoBackup", "The store has no backup that `serve` can restore. Take one."
+        reason = "NoBackup"
+        message = "The store has no backup that `serve` can restore. Take one."
     elif is_overdue(contents, policy, now - LATE) and not (attempts and attempts[0].state == "Running"):
-        reason, message = "Overdue", f"The newest backup, from {finished(newest)}, is older than the schedule allows."
+        reason = "Overdue"
+        message = f"The newest backup, from {finished(newest)}, is older than the schedule allows."
     else:
-        healthy, message = True, f"The newest backup is from {finished(newest)}."
-    success, next_run = occurrence(finished(newest), now) if newest else None, policy.next_run(now)
+        healthy = True
+        message = f"The newest backup is from {finished(newest)}."
+    success = occurrence(finished(newest), now) if newest else None
+    next_run = policy.next_run(now)
     return {
         "healthy": healthy,
         "message": message,

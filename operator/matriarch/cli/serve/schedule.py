@@ -20,21 +20,27 @@ async def run_schedule(backups: Backups, policy: BackupPolicy, cluster: str) -> 
     """Run until cancelled. A retry writes only to the stores that still lack the backup."""
     if policy.cron is None or policy.lacks_key:
         return
-    now, pending = datetime.now(UTC), []
+    now = datetime.now(UTC)
+    pending = []
     for store in backups.stores:
         contents = await store.contents.get()
         if not contents.readable or is_overdue(contents, policy, now):  # After a boot, the network may come up late.
             pending.append(store.address)
-    due, not_before, attempts = policy.next_run(now), now, 0
+    due = policy.next_run(now)
+    not_before = now
+    attempts = 0
     while True:
         now = datetime.now(UTC)
         if due is not None and now >= due:
             pending = [store.address for store in backups.stores]
-            due, not_before, attempts = policy.next_run(now), now, 0
+            due = policy.next_run(now)
+            not_before = now
+            attempts = 0
         if pending and now >= not_before and backups.operations.running is None:
             operation = Operation("Backup", f"{cluster}-scheduled-{now:%Y%m%d-%H%M%S}", is_scheduled=True)
             backups.start_backup(operation, {}, pending)
             await operation.ended.wait()
-            pending, attempts = operation.pending_stores, attempts + 1
+            pending = operation.pending_stores
+            attempts = attempts + 1
             not_before = datetime.now(UTC) + backoff(attempts, FIRST_RETRY, LONGEST_RETRY)
         await asyncio.sleep(POLL_SECONDS)

@@ -73,7 +73,8 @@ def _open_database(url: str, databases: tuple[str, ...]) -> Database:
 
 
 def _announce(settings: Settings, backend: LocalBackend, port: int) -> None:
-    policy, store = settings.backups, " and ".join(each.address for each in backend.repository.stores)
+    policy = settings.backups
+    store = " and ".join(each.address for each in backend.repository.stores)
     if not store:
         note(f"warning: no backup can be taken. {NO_STORE}")
     elif policy.lacks_key:

@@ -47,7 +47,8 @@ class StoreContents:
 
 class StoreReader:
     def __init__(self, spec: StoreSpec, engine: Engine, policy: BackupPolicy, stop: StopFlag) -> None:
-        self.spec, self.address = spec, address(spec)
+        self.spec = spec
+        self.address = address(spec)
         self.contents = Cached(lambda: asyncio.to_thread(self._read_store), STORE_MAX_AGE, idle_factor=0)
         self._engine = engine
         self._policy = policy
@@ -73,7 +74,8 @@ class StoreReader:
 
     def _read_store(self) -> StoreContents:
         """List the store. A manifest never changes, so only new ones are downloaded."""
-        known, listed = self._manifests, set[str]()
+        known = self._manifests
+        listed = set[str]()
 
         def is_new(backup_id: str) -> bool:
             listed.add(backup_id)
@@ -101,7 +103,8 @@ class StoreReader:
         keys = self._policy.keys
         key = (time.monotonic() // INSPECTION_MAX_AGE, list(self._store.list(catalog.CHECKS)))
         earlier = self._inspected if key == self._inspection_key else {}
-        found, ids = dict(earlier), [manifest.body.id for manifest in known.manifests]
+        found = dict(earlier)
+        ids = [manifest.body.id for manifest in known.manifests]
         for backup in inspect_backups(self._store, known, keys):
             found[backup.id] = backup
             if backup.is_good and found.keys() >= set(ids):
@@ -110,5 +113,6 @@ class StoreReader:
         if found != earlier:
             archive = restorable(self._store, keys, backups=backups)
             self._wal_gap = archive.archive_problem if archive.open_gap is not None else ""
-        self._inspected, self._inspection_key = found, key
+        self._inspected = found
+        self._inspection_key = key
         return backups

@@ -87,7 +87,8 @@ def read_s3(settings: Settings) -> S3Settings | None:
     bucket = _bucket(settings, "BACKUP_S3_BUCKET", "BACKUP_S3_REGION", r"[a-z0-9][-.a-z0-9]{1,61}[a-z0-9]")
     if bucket is None:
         return None
-    access, key = settings.given.get("BACKUP_S3_ACCESS_KEY"), settings.given.get("BACKUP_S3_SECRET_KEY")
+    access = settings.given.get("BACKUP_S3_ACCESS_KEY")
+    key = settings.given.get("BACKUP_S3_SECRET_KEY")
     if bool(access) != bool(key):
         raise bad_value(
             "Only one of BACKUP_S3_ACCESS_KEY and BACKUP_S3_SECRET_KEY is set. Set both, or neither for an IAM role."
@@ -124,7 +125,8 @@ def read_azure(settings: Settings) -> AzureSettings | None:
             credential = azure_credentials.parse_credential(settings.given[given[0]], given[0])
         except Refused as error:
             raise bad_value(str(error)) from None
-        account, endpoint = account or credential.account, credential.endpoint
+        account = account or credential.account
+        endpoint = credential.endpoint
         if credential.account not in (None, account):
             raise bad_value(f"{given[0]} is for another account than BACKUP_AZURE_ACCOUNT. Correct one of them.")
     if account is None:

@@ -114,7 +114,8 @@ def _decode(content: bytes) -> str:
 
 
 def _assignments(text: str) -> Iterator[_Assignment]:
-    start, line = 0, 1
+    start = 0
+    line = 1
     while start < len(text):
         end = _line_end(text, start)
         if match := _ASSIGNMENT.match(text, start):
@@ -128,7 +129,8 @@ def _assignments(text: str) -> Iterator[_Assignment]:
 
 def _read_value(text: str, start: int, *, after_space: bool) -> tuple[str | None, str, int]:
     """Return the value that begins at `start`, its quote character, and the end of its last line."""
-    quote, end = text[start : start + 1], _line_end(text, start)
+    quote = text[start : start + 1]
+    end = _line_end(text, start)
     if quote in _QUOTED and (match := _QUOTED[quote].match(text, start)):
         return match[1], quote, match.end()
     if match := _JSON_START.match(text, start):  # A JSON list, without quotes or with unescaped ones inside.

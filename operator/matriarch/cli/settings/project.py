@@ -128,7 +128,8 @@ class Project:
             return DatabaseChoice(url)
         if (found := self.lookup("DATABASE_URL", "DATABASE_URL_FILE")) is None:
             return None
-        url, file = found.value.strip(), found.file
+        url = found.value.strip()
+        file = found.file
         if found.name == "DATABASE_URL_FILE":
             try:
                 url, file = read_file(self.path(found)).decode(errors="replace").strip(), url
@@ -157,7 +158,8 @@ class Project:
         if self.is_initialized:
             return True
         places = ("BACKUP_STORE", "BACKUP_LOCAL", "BACKUP_S3_BUCKET", "BACKUP_GCS_BUCKET", "BACKUP_AZURE_CONTAINER")
-        key, schedule = self.lookup("BACKUP_ENCRYPTION_KEY"), self.lookup("BACKUP_SCHEDULE")
+        key = self.lookup("BACKUP_ENCRYPTION_KEY")
+        schedule = self.lookup("BACKUP_SCHEDULE")
         return bool(self.lookup(*places) or (key and key.file) or (schedule and schedule.text.lower() != "off"))
 
     @property

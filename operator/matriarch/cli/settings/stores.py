@@ -82,13 +82,15 @@ def _s3_endpoint(project: Project, flag: str | None) -> str | None:
 
 def configured_buckets(project: Project, endpoint: str | None) -> list[StoreSpec]:
     """Return the stores of BACKUP_S3_*, BACKUP_GCS_* and BACKUP_AZURE_*. Raises Refused."""
-    settings, stores = Settings(project.values(_KNOWN.intersection(project.names(BUCKET_PREFIXES)))), []
+    settings = Settings(project.values(_KNOWN.intersection(project.names(BUCKET_PREFIXES))))
+    stores = []
     if s3 := backup.read_s3(settings):
         secrets = in_memory({"access-key": s3.keys[0], "secret-key": s3.keys[1]}) if s3.keys else ""
         url = _s3_endpoint(project, endpoint)
         stores.append(StoreSpec(s3=S3Store(bucket=s3.bucket, region=s3.region, endpoint=url, credentials=secrets)))
     if gcs := backup.read_gcs(settings):
-        url, secrets = endpoint or project.get("STORAGE_EMULATOR_HOST"), _gcs_credentials(project)
+        url = endpoint or project.get("STORAGE_EMULATOR_HOST")
+        secrets = _gcs_credentials(project)
         bucket = GcsStore(bucket=gcs.bucket, project=gcs.project, endpoint=url, credentials=secrets)
         stores.append(StoreSpec(gcs=bucket))
     if azure := backup.read_azure(settings):
@@ -152,7 +154,8 @@ def replaced_by(spec: StoreSpec, project: Project) -> list[str]:
 
 def unused_settings(project: Project, overridden: Sequence[str] = ()) -> list[str]:
     """Describe the settings that have no effect. `overridden` are those that --store replaces."""
-    given, found = project.names("BACKUP_"), []
+    given = project.names("BACKUP_")
+    found = []
     for name in sorted({*given, *project.saved_names} - _KNOWN):
         similar = "".join(f" Did you mean {each}?" for each in difflib.get_close_matches(name.upper(), _KNOWN, 1, 0.8))
         found.append(f"{name} is not a known setting, and is not used.{similar}")

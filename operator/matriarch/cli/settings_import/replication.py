@@ -17,8 +17,10 @@ NAMES = frozenset(
         "HEALTH_TIMEOUT",
     )
 )  # fmt: skip
-_PRIMARY_ROLES, _REPLICA_ROLES = ("master", "primary"), ("slave", "replica", "standby", "secondary")
-_MAX_INSTANCES, _MAX_WRITERS = 9, 3
+_PRIMARY_ROLES = ("master", "primary")
+_REPLICA_ROLES = ("slave", "replica", "standby", "secondary")
+_MAX_INSTANCES = 9
+_MAX_WRITERS = 3
 _MODES = {
     **dict.fromkeys(("primary-replica", "master-slave"), "primary-replica"),
     **dict.fromkeys(("multi-primary", "master-master"), "multi-primary"),
@@ -79,7 +81,8 @@ def _keyword(text: str) -> str:
 
 def _members(mode: str, settings: Settings) -> Object:
     """Translate the nodes into writers or shards: one for each master, or for each node if there is no master."""
-    count, notes = 2, settings.notes
+    count = 2
+    notes = settings.notes
     if "REPLICATION_NODES" in settings.given:
         nodes = _parse_nodes(settings.given["REPLICATION_NODES"])
         count = sum(node["role"] in _PRIMARY_ROLES for node in nodes) or len(nodes)

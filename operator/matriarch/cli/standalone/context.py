@@ -61,18 +61,22 @@ class StoreAccess:
     """
 
     def __init__(self, options: StoreOptions, max_rate: str | None = None) -> None:
-        self._options, self._max_rate, self._project = options, max_rate, Project.find()
+        self._options = options
+        self._max_rate = max_rate
+        self._project = Project.find()
         self._settings = self._project if options.store is None else self._project.beside_flags()
         self.specs = stores.choose_stores(self._project, options.store, options.endpoint)
         self.spec = self.specs[0]
         self._open = cache(lambda spec: open_store(spec, self.stop))  # A client is slow to create.
-        self.stop, self.rate = StopFlag(), parse_rate(max_rate)
+        self.stop = StopFlag()
+        self.rate = parse_rate(max_rate)
         self.tracker = ProgressTracker(throttle=Throttle(self.rate, self.stop.sleep) if self.rate else None)
 
     @classmethod
     def for_reading(cls, options: StoreOptions, backup_id: str, max_rate: str | None = None) -> StoreAccess:
         """Use the configured store that has this backup. `latest` is the newest of all stores that respond."""
-        access, found = cls(options, max_rate), []
+        access = cls(options, max_rate)
+        found = []
         for spec in access.specs if len(access.specs) > 1 else ():
             try:
                 store = open_store(spec, outage=STORE_OUTAGE)
@@ -94,7 +98,8 @@ class StoreAccess:
         if len(self.specs) == 1:
             work(self)
             return
-        codes, documents = [], []
+        codes = []
+        documents = []
         for spec in self.specs:
             note(f"store {stores.address(spec)}:")
             output = io.StringIO()
@@ -111,7 +116,8 @@ class StoreAccess:
 
     def _run_in(self, spec: StoreSpec, work: Callable[[StoreAccess], None]) -> int:
         access = StoreAccess(self._options, self._max_rate)
-        access.spec, access.keys = spec, self.keys
+        access.spec = spec
+        access.keys = self.keys
         try:
             try:
                 if not self._options.needs_key:  # A backup waits minutes for its store, but a listing should not.
@@ -153,7 +159,8 @@ class StoreAccess:
 
     def warn_of_unused_settings(self) -> None:
         """Name what a new backup does not follow."""
-        project, overridden = self._project, []
+        project = self._project
+        overridden = []
         if self._options.store is not None:
             overridden = stores.replaced_by(self.spec, project)
             for name, is_on in (("BACKUP_ENCRYPTION", self.encrypts), ("BACKUP_COMPRESSION", self.compresses)):

@@ -69,7 +69,8 @@ async def diagnose(subject: Subject, areas: Sequence[Area]) -> dict[Area, list[C
 
 
 async def _check_area(subject: Subject, area: Area, stores: Sequence[BackupFacts], *, named: bool) -> list[Check]:
-    url, store = subject.url, next(iter(stores), None)
+    url = subject.url
+    store = next(iter(stores), None)
     if area == "backups":
         if store is None:
             return [Check("store", "skip", "No store was given.", "Add --store.")]
@@ -106,12 +107,14 @@ async def _with_restore_obstacle(facts: MigrationFacts, url: str) -> MigrationFa
 
 
 async def _migration_facts(url: str, directory: Path, tool: Tool) -> MigrationFacts:
-    facts, source = MigrationFacts(), None
+    facts = MigrationFacts()
+    source = None
     try:
         source = read_migrations(directory, tool, environment=os.environ)
         source.check_engine("sqlite" if is_sqlite_url(url) else "postgresql")
     except MatriarchError as error:
-        facts, source = MigrationFacts(files=Problem.of(error)), None
+        facts = MigrationFacts(files=Problem.of(error))
+        source = None
     try:
         await open_source(url).inspect("connections")  # Unlike the migration driver, this refuses a missing file.
         if source is not None:
@@ -154,7 +157,8 @@ def _read_store(spec: StoreSpec, project: Project) -> BackupFacts:
         found = restorable(store, (), backups=tuple(inspect_backups(store, known, keys)))
     except MatriarchError as error:
         return BackupFacts(problems=(Problem.of(error),))
-    facts, problems = BackupFacts(store=store.address), list[Problem]()
+    facts = BackupFacts(store=store.address)
+    problems = list[Problem]()
     good = next((backup.manifest.body for backup in found.backups if backup.is_good), None)
     if found.backups and not found.backups[0].is_good:
         instead = f" The newest good backup is {good.name}." if good is not None else ""

@@ -45,7 +45,8 @@ class Options:
 
 
 def maintain_database(url: str, options: Options) -> RunReport:
-    cleanups, started = tuple(map(parse_cleanup, options.cleanups)), datetime.now(UTC)
+    cleanups = tuple(map(parse_cleanup, options.cleanups))
+    started = datetime.now(UTC)
     in_database = of_kind(options.tasks, "heavy", "security")
     task = MaintainTask(
         tasks=tuple(dict.fromkeys(("cleanup", *in_database))) if cleanups else in_database,
@@ -110,7 +111,8 @@ async def _reviews(source: Source, names: list[str]) -> list[TaskResult]:
     if not names:
         return []
     try:
-        report, history = await source.report(), await source.history(HISTORY_SECONDS)
+        report = await source.report()
+        history = await source.history(HISTORY_SECONDS)
     except MatriarchError as error:
         return [TaskResult(name).log(str(error), "failed") for name in names]
     insights = Insights(report=report, history=history, primary=history.points[-1].instance if history.points else "")

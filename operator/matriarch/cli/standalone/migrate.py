@@ -258,7 +258,8 @@ def adopt(
 
 
 def reset(target: Target, *, yes: bool, as_json: bool) -> None:
-    source, display = target.read_source(), DeployDisplay(as_json)
+    source = target.read_source()
+    display = DeployDisplay(as_json)
 
     async def check() -> str:
         async with open_database(target.url) as database:

@@ -28,7 +28,8 @@ from matriarch.sql.server import Server
 class MigrationBackup:
     def __init__(self, options: StoreOptions, scratch: Path | None) -> None:
         """Check the options, without contacting the store. Raises Refused."""
-        self.access, self.scratch = StoreAccess(options), scratch
+        self.access = StoreAccess(options)
+        self.scratch = scratch
         self._keys = self.access.keys if self.access.encrypts else ()
         if self.access.encrypts and not self._keys:
             raise Refused(

@@ -45,7 +45,8 @@ class CheckedData:
 
 
 def check(data: CheckedData, migrations: LocalCommand | Target, options: CheckOptions, output: str) -> None:
-    report, line = CheckReport(), "Making a copy"
+    report = CheckReport()
+    line = "Making a copy"
     tracker, stop = (data.access.tracker, data.access.stop) if data.access else (ProgressTracker(), StopFlag())
 
     def on_progress(progress: DeployProgress) -> None:

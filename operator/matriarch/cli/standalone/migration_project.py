@@ -25,7 +25,8 @@ def choose_files(url: str, directory: Path | None, tool: Tool | None, placeholde
     if not all(name and sign for name, sign, _ in parts):
         usage("--placeholder takes NAME=VALUE.")
     project = Project.find()
-    directory, tool = directory or project.migrations, tool or project.tool
+    directory = directory or project.migrations
+    tool = tool or project.tool
     if directory is None and not PRISMA_MIGRATIONS.is_dir() and (found := detect_tool(project.root)):
         if found.migrations is not None:
             directory = Path(os.path.relpath(project.root / found.migrations))
@@ -41,7 +42,8 @@ def choose_command(
     """Return None if Matriarch applies the files itself."""
     if words and tool != "command":
         usage("To run a command, write --tool command -- COMMAND.")
-    folder, found = Path(), None
+    folder = Path()
+    found = None
     if not words:
         project = Project.find()
         folder = project.root if directory is None else package_folder(directory.absolute()) or project.root

@@ -65,7 +65,8 @@ def print_schema(
 ) -> None:
     """Print what --create-schema would run in an empty database. The target's URL only supplies the schema's name."""
     schema = Server.from_url(target_url).schema if target_url and not is_sqlite_url(target_url) else None
-    path, tracker = _source_path(source_url), ProgressTracker()
+    path = _source_path(source_url)
+    tracker = ProgressTracker()
     with _open_report(report, path) as report_file, open_source(path) as source:
         options.validate(source.read_tables())
         findings = Findings(report_file)

@@ -40,7 +40,8 @@ async def read_replication(url: str) -> ReplicationFacts:
     try:
         server = postgresql_server(url)
         async with open_reader(server.connect, server.statistics_database, []) as reader:
-            (state,), replicas = await reader.fetch(_SERVER), await reader.fetch(_REPLICAS)
+            (state,) = await reader.fetch(_SERVER)
+            replicas = await reader.fetch(_REPLICAS)
             slots = await reader.fetch(_UNUSED_SLOTS)
     except MatriarchError as error:
         return ReplicationFacts(conditions={"Available": Problem("Unreachable", str(error))})

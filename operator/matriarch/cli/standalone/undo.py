@@ -21,7 +21,8 @@ _REPEATABLE = "an undo is applied completely or not at all, and it is safe to ru
 
 
 def undo(url: str, since: datetime, until: datetime | None, options: UndoOptions) -> None:
-    server, access = Server.from_url(url), StoreAccess(options)
+    server = Server.from_url(url)
+    access = StoreAccess(options)
     folder = (options.folder or Path(tempfile.gettempdir())).absolute()
     task = UndoTask(
         folder=str(folder),
@@ -40,7 +41,8 @@ def undo(url: str, since: datetime, until: datetime | None, options: UndoOptions
     )
 
     async def work() -> UndoReport:
-        keys, spec = access.keys, await asyncio.to_thread(lambda: access.cluster_spec)
+        keys = access.keys
+        spec = await asyncio.to_thread(lambda: access.cluster_spec)
         source = RecoverySource(spec, keys, folder, tracker=access.tracker, stop=access.stop)
         try:
             async with asyncio.timeout(options.timeout):

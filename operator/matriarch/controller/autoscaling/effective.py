@@ -13,7 +13,8 @@ def with_autoscaling(resource: Object) -> Object:
     """Return the resource as if the user had written those decisions into its spec."""
     if not (settings := resource["spec"].get("autoscaling")):
         return resource
-    spec, status = copy.deepcopy(resource["spec"]), resource.get("status") or {}
+    spec = copy.deepcopy(resource["spec"])
+    status = resource.get("status") or {}
     decided = status.get("autoscaling") or {}
     if "storage" in settings:
         sizes = filter(None, (spec["storage"]["size"], status.get("volumeSize"), decided.get("volumeSize")))

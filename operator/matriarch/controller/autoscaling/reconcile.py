@@ -84,7 +84,8 @@ async def reconcile_autoscaler(key: Key, env: Env) -> float | None:
 
 def _in_force(resource: Object, effective: DatabaseCluster) -> Object:
     """Return the recorded decisions, without those that the spec has switched off or overtaken since."""
-    decided, settings = dict(resource.get("status", {}).get("autoscaling") or {}), resource["spec"]["autoscaling"]
+    decided = dict(resource.get("status", {}).get("autoscaling") or {})
+    settings = resource["spec"]["autoscaling"]
     if "instances" in decided:
         decided["instances"] = effective.spec.instances
     off = {
@@ -122,9 +123,12 @@ async def _claims(cluster: DatabaseCluster, env: Env) -> dict[str, Claim]:
 def _grow_volumes(
     state: _Round, settings: StorageAutoscaling, history: History, forecasts: Forecasts, claims: dict[str, Claim]
 ) -> None:
-    cluster, grown_at = state.cluster, parse_time(state.status.get("grownAt"))
-    requested, current = int(quantity(cluster.spec.storage.size)), {i.name for i in cluster.status.instance_statuses}
-    disk, growth = forecasts.disk, forecasts.volume_growth
+    cluster = state.cluster
+    grown_at = parse_time(state.status.get("grownAt"))
+    requested = int(quantity(cluster.spec.storage.size))
+    current = {i.name for i in cluster.status.instance_statuses}
+    disk = forecasts.disk
+    growth = forecasts.volume_growth
     sizes = {name: claim.size for name, claim in claims.items()}
     usages = [
         volume.VolumeUsage(
@@ -156,7 +160,8 @@ def _grow_volumes(
 
 
 def _scale_replicas(state: _Round, settings: ReplicaAutoscaling, history: History, scale_down_seconds: int) -> None:
-    spec, status = state.cluster.spec, state.cluster.status
+    spec = state.cluster.spec
+    status = state.cluster.status
     delayed = {entry.instance for entry in (spec.replication and spec.replication.delayed) or ()}
     readers = frozenset(i.name for i in status.instance_statuses if i.name != status.primary and i.name not in delayed)
     if status.ready_instances != spec.instances or status.instances != spec.instances or not readers:
@@ -188,7 +193,8 @@ def _scale_replicas(state: _Round, settings: ReplicaAutoscaling, history: Histor
 
 
 async def _adjust_requests(state: _Round, history: History, env: Env, *, apply: bool) -> None:
-    cluster, resources = state.cluster, state.cluster.spec.resources
+    cluster = state.cluster
+    resources = state.cluster.spec.resources
     recommended = requests.recommend(history, _numbers(resources.limits if resources else None))
     if recommended is None:
         return

@@ -46,7 +46,8 @@ def with_effective_archive(
 
 
 def _in_force(cluster: DatabaseCluster, defaults: ClusterDefaults, begun: AutoArchiveState | None) -> ClusterDefaults:
-    wal, spec = defaults.wal_archive, cluster.spec.backup
+    wal = defaults.wal_archive
+    spec = cluster.spec.backup
     if begun is None or not begun.works:
         return defaults
     buckets = _buckets(cluster)
@@ -72,7 +73,8 @@ async def next_archive_status(
     cluster: DatabaseCluster, defaults: ClusterDefaults, open_: tuple[Object, ...], env: Env
 ) -> Object | None:
     """Return the new value of `status.backup.archive`. `open_` holds the cluster's unfinished Backups."""
-    asked, begun = wal_archive(cluster.spec), _noted(cluster)
+    asked = wal_archive(cluster.spec)
+    begun = _noted(cluster)
     if begun is None and _buckets(cluster):
         lease = await env.kube.get("Lease", cluster.metadata.namespace, cluster.metadata.name)
         begun = _on_lease(annotations_of(lease))
@@ -99,10 +101,12 @@ async def wait_for_archive(
 
     If the backup began first, the WAL that follows its end would be missing from the archive.
     """
-    asked, made = wal_archive(cluster.spec), parse_time(backup["metadata"]["creationTimestamp"])
+    asked = wal_archive(cluster.spec)
+    made = parse_time(backup["metadata"]["creationTimestamp"])
     if asked is None or not asked.waits or cluster.status.wal_archive is not None or not _into(backup, cluster, asked):
         return None
-    begun, facts = _noted(cluster), _collect_facts(cluster, None, open_, env)
+    begun = _noted(cluster)
+    facts = _collect_facts(cluster, None, open_, env)
     if begun is not None and begun.works and not begun.proven:
         late = facts.now - (begun.since or facts.now) > WITHIN
     else:
@@ -117,7 +121,8 @@ async def wait_for_archive(
 
 def abandon_reason(cluster: DatabaseCluster) -> str:
     """Return why the automatic archive was abandoned, or an empty string if it was not."""
-    begun, asked = _noted(cluster), wal_archive(cluster.spec)
+    begun = _noted(cluster)
+    asked = wal_archive(cluster.spec)
     if begun is None or begun.works or asked is None or not asked.waits:
         return ""
     return begun.why or "WAL was written faster than it was archived."
@@ -127,7 +132,8 @@ def _collect_facts(
     cluster: DatabaseCluster, wal: WalArchiveDefaults | None, open_: tuple[Object, ...], env: Env
 ) -> AutoArchiveFacts:
     """Collect the facts for the automatic archive's rules. `wal` is the effective archive."""
-    default, archive = wal_archive(cluster.spec), cluster.status.wal_archive
+    default = wal_archive(cluster.spec)
+    archive = cluster.status.wal_archive
     made = [
         parse_time(b["metadata"]["creationTimestamp"])
         for b in open_
@@ -191,7 +197,8 @@ def _place(cluster: DatabaseCluster, defaults: ClusterDefaults, wal: WalArchiveD
 def _noted(cluster: DatabaseCluster) -> AutoArchiveState | None:
     found = cluster.status.backup.archive if cluster.status.backup is not None else None
     if found is None:
-        archive, buckets = cluster.status.wal_archive, tuple(_buckets(cluster))
+        archive = cluster.status.wal_archive
+        buckets = tuple(_buckets(cluster))
         if archive is None or archive.last_stored_at is None or not buckets:
             return None
         # The spec asked for this archive until now, under an operator version that did not record it.

@@ -61,9 +61,11 @@ async def ensure(env: Env, context: BackupContext) -> bool:
     parent = context.cluster.metadata.labels.get(PARENT_LABEL) if context.cluster is not None else None
     replacement = await _new_shard(env, context, parent) if parent else _replacement(context)
     if replacement is not None and _needs_backup(context, replacement):
-        method, series = replacement.method, _series(context, replacement.since)
+        method = replacement.method
+        series = _series(context, replacement.since)
     elif (problem := archive_problem(context)) is not None and _may_replace_base(context):
-        method, series = "physical", _series(context, problem)
+        method = "physical"
+        series = _series(context, problem)
     else:
         return False
     if any(_serves(context, backup, method) for backup in context.open):
@@ -117,7 +119,8 @@ def _may_replace_base(context: BackupContext) -> bool:
     schedules = [s for s in here if _method_of(s) == "physical"] or here or context.schedules
     if schedules and all(schedule["spec"].get("suspend") for schedule in schedules):
         return False
-    archive, bases = context.cluster.status.wal_archive, archive_bases.find(context)
+    archive = context.cluster.status.wal_archive
+    bases = archive_bases.find(context)
     return archive is not None and bases is not None and archive.place == bases["place"]
 
 

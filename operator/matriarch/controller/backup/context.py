@@ -140,7 +140,8 @@ def _of_others(status: Mapping[str, Any], made: datetime | None, folder: str | N
     It does if it is in another folder, and either finished before the cluster was created or records a different system
     identifier.
     """
-    ended, system = parse_time(status.get("finishedAt")), status.get("systemIdentifier")
+    ended = parse_time(status.get("finishedAt"))
+    system = status.get("systemIdentifier")
     if status.get("folder") == folder:
         return False
     replaced = folder is not None and system is not None and not folder.endswith(f"-{system}")
@@ -192,7 +193,8 @@ def _named(restore: Object) -> str:
 
 def cluster_store_location(context: BackupContext, wanted: str | None) -> StoreLocation | None:
     """Return the location of the named store in the cluster's current spec. The default is the first store."""
-    cluster, defaults = context.cluster, context.defaults
+    cluster = context.cluster
+    defaults = context.defaults
     store = next((s for s in context.stores if wanted in (None, s.name)), None)
     if cluster is None or defaults is None or store is None:
         return None
@@ -249,7 +251,8 @@ async def prepare(env: Env, context: BackupContext, place: StoreLocation) -> Non
 
 async def _grow(env: Env, context: BackupContext, there: Object, wanted: Object) -> None:
     """Expand the claim if the spec asks for more. Kubernetes cannot shrink a claim, and resizes only bound ones."""
-    name, size = wanted["metadata"]["name"], wanted["spec"]["resources"]["requests"]["storage"]
+    name = wanted["metadata"]["name"]
+    size = wanted["spec"]["resources"]["requests"]["storage"]
     ours = there["metadata"].get("labels", {}).items() >= wanted["metadata"]["labels"].items()
     bound = status_of(there).get("phase") == "Bound"
     if not ours or not bound or quantity(size) <= quantity(there["spec"]["resources"]["requests"]["storage"]):

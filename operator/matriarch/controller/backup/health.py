@@ -177,10 +177,12 @@ def _restoring(context: BackupContext) -> list[Condition]:
 
 
 def _summary(context: BackupContext, keys: store_keys.Keys) -> dict[str, Any]:
-    complete, failed = _newest(context, Phase.COMPLETE), _newest(context, Phase.FAILED)
+    complete = _newest(context, Phase.COMPLETE)
+    failed = _newest(context, Phase.FAILED)
     status = status_of(complete)
     place = cluster_store_location(context, None)
-    success, failure = status_time(complete, "finishedAt"), status_time(failed, "finishedAt")
+    success = status_time(complete, "finishedAt")
+    failure = status_time(failed, "finishedAt")
     found = {
         "lastBackup": complete["metadata"]["name"] if complete else None,
         "lastBackupName": status.get("backupName"),
@@ -234,7 +236,8 @@ def _succeeded(schedule: Object, context: BackupContext) -> datetime | None:
 
     A manual backup also counts if it used the same method and the same store.
     """
-    name, method = schedule["metadata"]["name"], schedule["spec"].get("method") or "logical"
+    name = schedule["metadata"]["name"]
+    method = schedule["spec"].get("method") or "logical"
     place = cluster_store_location(context, schedule["spec"].get("store"))
     store = place.store.name if place is not None else None
     times = [status_time(schedule, "lastSuccess")]

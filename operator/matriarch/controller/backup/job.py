@@ -27,11 +27,13 @@ def backup_job(
 
     For a physical backup, `member` is the instance whose files are read.
     """
-    metadata, status = backup["metadata"], backup["status"]
+    metadata = backup["metadata"]
+    status = backup["status"]
     primary = backup["spec"].get("target") == "primary"
     # A safety backup must read the primary, because a standby may not have replayed every acknowledged commit.
     all_of_it = primary and not {RESTORE, MIGRATION}.isdisjoint(metadata.get("annotations") or {})
-    write, read = names.write_host(context.name, context.namespace), names.read_host(context.name, context.namespace)
+    write = names.write_host(context.name, context.namespace)
+    read = names.read_host(context.name, context.namespace)
     prefer: Prefer = "primary-only" if all_of_it else "primary" if primary else "standby"
     server = ServerSpec(hosts=(write,) if primary else (read, write), prefer=prefer)
     if member is not None:
@@ -55,7 +57,8 @@ def backup_job(
     max_rate = backup["spec"].get("maxRate")
     template = job_template(env, context, place, task, name=name, owner=backup, server=server, max_rate=max_rate)
     if member is None and context.cluster is not None:
-        volume, compressed = int(quantity(context.cluster.spec.storage.size)), status.get("compression") != "none"
+        volume = int(quantity(context.cluster.spec.storage.size))
+        compressed = status.get("compression") != "none"
         template = replace(
             template, memory=max(template.memory, logical_memory(volume, compressed=compressed), key=quantity)
         )

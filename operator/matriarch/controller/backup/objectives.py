@@ -31,7 +31,8 @@ def evaluate_objectives(context: BackupContext, facts: ObjectiveFacts | None = N
     if context.hibernates:  # nothing is written, so the age of the backups measures no risk
         return ObjectivesStatus((), None, {})
     facts = facts or objective_facts(context)
-    rpo, rto = facts.rpo, facts.rto
+    rpo = facts.rpo
+    rto = facts.rto
     lost = exposure(facts)
     figures = {} if lost is None else {"matriarch_rpo_exposure_seconds": lost}
     if rpo is None and rto is None:
@@ -67,7 +68,8 @@ def objective_facts(context: BackupContext) -> ObjectiveFacts:
     cluster = context.cluster
     conditions = {c.type: c.status for c in cluster.status.conditions} if cluster is not None else {}
     archive = cluster.status.wal_archive if cluster is not None else None
-    bases, has_gap = archive_bases.find(context), conditions.get(wal_gaps.TYPE) == "False"
+    bases = archive_bases.find(context)
+    has_gap = conditions.get(wal_gaps.TYPE) == "False"
     return ObjectiveFacts(
         now=context.now,
         rpo=seconds(asked.rpo) if asked is not None and asked.rpo else None,

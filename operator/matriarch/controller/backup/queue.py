@@ -14,7 +14,9 @@ from matriarch.resources.backup import MIGRATION as MIGRATION_ANNOTATION
 def holder_of(backup: Object, context: BackupContext, operations: Sequence[Operation]) -> Operation | None:
     if context.cluster is not None and (initial := awaited_restore(context.cluster)):
         return Operation(RESTORE, initial[0])  # even if it has failed, because the cluster is then empty
-    name, restore, parent = backup["metadata"]["name"], context.restoring, None
+    name = backup["metadata"]["name"]
+    restore = context.restoring
+    parent = None
     if restore is not None and restore["status"].get("safetyBackup") == name:
         parent = RESTORE, restore["metadata"]["name"]
     elif migration := (backup["metadata"].get("annotations") or {}).get(MIGRATION_ANNOTATION):

@@ -85,7 +85,8 @@ async def reconcile_cluster_backups(key: Key, env: Env) -> float | None:
 async def _reconcile_one(backup: Object, context: BackupContext, env: Env) -> float | None:
     """Reconcile one Backup, and return the seconds until it needs another reconcile."""
     backup = await run_once.mark_started(env, backup)
-    metadata, status = backup["metadata"], status_of(backup)
+    metadata = backup["metadata"]
+    status = status_of(backup)
     place = await _place(backup, context, env)
     begun_already = bool(status.get("backupName"))
     needs: tuple[JobDependency, ...] = ()
@@ -155,7 +156,8 @@ def _facts(
     job_status: JobStatus,
     member: str | Verdict | None,
 ) -> BackupFacts:
-    metadata, status = backup["metadata"], status_of(backup)
+    metadata = backup["metadata"]
+    status = status_of(backup)
     return BackupFacts(
         name=metadata["name"],
         cluster_name=context.name,
@@ -267,7 +269,8 @@ async def _record_events(env: Env, backup: Object, plan: BackupPlan) -> None:
 
 def _wake(env: Env, backup: Object) -> None:
     """Queue the schedule or Restore that created this finished Backup, and the Backups that wait for it."""
-    namespace, labels = backup["metadata"]["namespace"], labels_of(backup)
+    namespace = backup["metadata"]["namespace"]
+    labels = labels_of(backup)
     if labels.get(SCHEDULE_LABEL):
         env.enqueue("BackupSchedule", namespace, labels[SCHEDULE_LABEL])
     if restore := annotations_of(backup).get(RESTORE):

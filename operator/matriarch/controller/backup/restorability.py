@@ -54,7 +54,8 @@ async def record_inspection(env: Env, backups: Iterable[Object], report: Result 
 
 async def _annotate(env: Env, backups: Iterable[Object], value: str | None) -> None:
     for backup in backups:
-        namespace, name = backup["metadata"]["namespace"], backup["metadata"]["name"]
+        namespace = backup["metadata"]["namespace"]
+        name = backup["metadata"]["name"]
         with contextlib.suppress(NotFound):
             await env.kube.patch("Backup", namespace, name, {"metadata": {"annotations": {UNRESTORABLE: value}}})
         env.enqueue(OF_CLUSTER, namespace, backup["spec"]["cluster"])

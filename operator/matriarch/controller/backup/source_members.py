@@ -18,10 +18,12 @@ _NODE = "volume.kubernetes.io/selected-node"
 
 async def choose_for(backup: Object, context: BackupContext, env: Env) -> str | Verdict | None:
     """Return the instance that this Backup reads, or the reason why it must wait. Return None without a cluster."""
-    cluster, defaults = context.cluster, context.defaults
+    cluster = context.cluster
+    defaults = context.defaults
     if cluster is None or defaults is None:
         return None
-    found, store = [], await _store_claim(backup, context, env)
+    found = []
+    store = await _store_claim(backup, context, env)
     for status in cluster.status.instance_statuses:
         claim = await env.kube.get("PersistentVolumeClaim", context.namespace, status.name)
         found.append(candidate(status, claim, delayed=status.name in defaults.delays, store=store))

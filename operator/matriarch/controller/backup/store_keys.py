@@ -37,7 +37,8 @@ async def read_store_keys(env: Env, context: BackupContext) -> Keys:
         if place.key is not None and place.key.name not in secrets:
             await ensure_key(env, context, place)
             secrets[place.key.name] = await env.kube.get("Secret", context.namespace, place.key.name)
-    ids, made = {}, encryption_key.generated_secret_name(context.name)
+    ids = {}
+    made = encryption_key.generated_secret_name(context.name)
     for place in places:
         if place.key is not None and (found := encryption_key.fingerprint(secrets[place.key.name], place.key.key)):
             ids[place.store.name] = found

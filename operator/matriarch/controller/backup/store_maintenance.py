@@ -69,7 +69,8 @@ async def maintain_stores(env: Env, context: BackupContext) -> MaintenanceState:
 async def _maintain_store(
     env: Env, context: BackupContext, place: StoreLocation, entry: dict[str, Any]
 ) -> dict[str, Any]:
-    store, where = place.store, backup_store.address(place)
+    store = place.store
+    where = backup_store.address(place)
     if entry.get("place") != where and entry:  # the store has moved, and the entry describes the old location
         entry = {"run": entry.get("run", 0), "finishedAt": rfc3339(context.now)}
     entry |= {"name": store.name, "place": where}
@@ -94,7 +95,8 @@ async def _maintain_store(
 def _facts(
     context: BackupContext, store: BackupStore, entry: Mapping[str, Any], here: list[Backup]
 ) -> MaintenanceFacts:
-    started, wal = parse_time(entry.get("startedAt")), entry.get("wal") or {}
+    started = parse_time(entry.get("startedAt"))
+    wal = entry.get("wal") or {}
     last = None
     if started is not None:
         last = LastRun(
@@ -184,7 +186,8 @@ async def _start(
 
 def recorded_contents(context: BackupContext, place: StoreLocation) -> repository_spec.ExpectedStore:
     """Return the store's expected contents, for another kind of Job that deletes from it."""
-    entry, where = _entry(context, place), backup_store.address(place)
+    entry = _entry(context, place)
+    where = backup_store.address(place)
     here = [b for b in _complete(context) if _where(b) == where]
     return expected(entry.model_dump(by_alias=True, exclude_none=True) if entry is not None else {}, here, None)
 
@@ -236,7 +239,8 @@ def _elsewhere(context: BackupContext, place: StoreLocation) -> tuple[str, ...]:
 
     Backups from before an in-place restore are excluded. They use the archive of their own database system.
     """
-    where, system = backup_store.address(place), identity(context).system_identifier
+    where = backup_store.address(place)
+    system = identity(context).system_identifier
     starts = (
         b.status.physical.start_lsn
         for b in _complete(context)

@@ -28,7 +28,8 @@ ACCEPT = "matriarch.dev/accept-store"
 
 def with_job_result(entry: dict[str, Any], job_status: JobStatus, now: datetime) -> dict[str, Any]:
     """Return the store's status entry, updated with the state of its maintenance Job."""
-    job, report = job_status.outcome("store check", now), job_status.report
+    job = job_status.outcome("store check", now)
+    report = job_status.report
     if job.state is WaitState.ABSENT:
         return failed(entry, "The Job was deleted before its result was read.", now)
     if job.state is WaitState.RUNNING:

@@ -119,7 +119,8 @@ async def _read_restore(view: ClusterView, env: Env) -> Restore | None:
 
 
 async def _search(view: ClusterView, context: BackupContext, env: Env) -> Verdict:
-    cluster, spec = view.blueprint.cluster, view.blueprint.cluster.spec.bootstrap
+    cluster = view.blueprint.cluster
+    spec = view.blueprint.cluster.spec.bootstrap
     assert spec is not None
     request = BootstrapRequest(
         required=spec.from_store == "Required",
@@ -170,7 +171,9 @@ def child_name(cluster: DatabaseCluster) -> str:
 
 
 def restore_manifest(context: BackupContext, choice: Choice) -> Object:
-    cluster, place, found = context.cluster, cluster_store_location(context, choice.store), choice.candidate
+    cluster = context.cluster
+    place = cluster_store_location(context, choice.store)
+    found = choice.candidate
     assert cluster is not None
     assert place is not None
     source = restore_source(replace(place, folder=found.folder), found.method, found.backup or None)
@@ -184,7 +187,8 @@ def restore_manifest(context: BackupContext, choice: Choice) -> Object:
 
 async def _await_check(view: ClusterView, restore: Restore, status: BootstrapStatus, env: Env) -> Verdict:
     """Wait until the Restore has checked the backup, and then become its target."""
-    namespace, name = view.blueprint.namespace, restore.metadata.name
+    namespace = view.blueprint.namespace
+    name = restore.metadata.name
     if (error := restore.status.error) is not None:
         message = f"Restore {name} failed: {error.message} To try again, run `kubectl delete restore {name}`."
         return Verdict.stalled("RestoreFailed", message)
@@ -199,7 +203,8 @@ async def _await_check(view: ClusterView, restore: Restore, status: BootstrapSta
 
 
 async def _await_restore(view: ClusterView, plan: Plan, status: BootstrapStatus, env: Env) -> Plan:
-    restore, lease = await _read_restore(view, env), view.facts.lease
+    restore = await _read_restore(view, env)
+    lease = view.facts.lease
     if restore is not None and restore.metadata.uid != status.restore_uid:
         restore = None
     ended = restore is None or restore.status.phase in (Phase.COMPLETE, Phase.FAILED)
@@ -232,7 +237,8 @@ def _with_result(status: BootstrapStatus, restore: Restore | None) -> BootstrapS
 
 
 async def _await_backup(view: ClusterView, plan: Plan, status: BootstrapStatus, env: Env) -> Plan:
-    b, name = view.blueprint, child_name(view.blueprint.cluster)
+    b = view.blueprint
+    name = child_name(view.blueprint.cluster)
     context = await gather(b.namespace, b.name, env)
     if context.cluster is None:
         return plan

@@ -41,7 +41,10 @@ class Search:
 
 async def run_jobs(env: Env, context: BackupContext, action: Action) -> Search:
     """Create the Jobs that do not exist yet, and read the others."""
-    results, obstacles, current, running = {}, [], set(), False
+    results = {}
+    obstacles = []
+    current = set()
+    running = False
     for place in await _locations(env, context, action):
         name = await _job_name(env, context, place, action)
         current.add(name)
@@ -101,7 +104,9 @@ async def _run_job(
     env: Env, context: BackupContext, place: StoreLocation, action: Action, name: str
 ) -> tuple[SearchResult | Verdict, bool]:
     """Return the outcome so far, and whether the Job is still running."""
-    cluster, owner, defaults = context.cluster, context.cluster_object, context.defaults
+    cluster = context.cluster
+    owner = context.cluster_object
+    defaults = context.defaults
     assert cluster is not None
     assert owner is not None
     assert defaults is not None
@@ -126,7 +131,8 @@ async def _run_job(
 
 
 def _outcome(name: str, status: JobStatus, now: datetime) -> SearchResult | Verdict:
-    report, job = status.report, status.outcome("search", now)
+    report = status.report
+    job = status.outcome("search", now)
     if report is not None:  # a failed attempt is shown at once, although Kubernetes may retry it
         return report.predecessor or Verdict.stalled(report.reason, report.message)
     if job.state is WaitState.FAILED:

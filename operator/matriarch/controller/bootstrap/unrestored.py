@@ -37,7 +37,9 @@ def wake(env: Env, cluster: Object) -> None:
 
 
 def _needs_check(cluster: Object, now: datetime) -> bool:
-    metadata, spec, status = cluster["metadata"], cluster["spec"], status_of(cluster)
+    metadata = cluster["metadata"]
+    spec = cluster["spec"]
+    status = status_of(cluster)
     return (
         bool(spec.get("backup") and status.get("systemIdentifier"))
         and (status.get("bootstrap") or {}).get("phase") in (None, BootstrapPhase.SEARCHING)  # the option was removed
@@ -51,7 +53,8 @@ def _needs_check(cluster: Object, now: datetime) -> bool:
 @reconciles(KIND)
 async def check_for_predecessor(key: Key, env: Env) -> float | None:
     context = await gather(key.namespace, key.name, env)
-    cluster, status = context.cluster_object, BootstrapStatus(phase=BootstrapPhase.NOT_REQUESTED)
+    cluster = context.cluster_object
+    status = BootstrapStatus(phase=BootstrapPhase.NOT_REQUESTED)
     if cluster is None or cluster["metadata"].get("deletionTimestamp"):
         return None
     if condition_of(cluster, CONDITION):

@@ -277,7 +277,8 @@ async def _mark_lease(view: ClusterView, env: Env, value: str | None) -> None:
 
 async def _finish_erasure(view: ClusterView, env: Env) -> None:
     """Delete the Secrets and the Lease once the data has been erased. The backup key stays, because the backups do."""
-    namespace, cluster = view.blueprint.namespace, view.blueprint.name
+    namespace = view.blueprint.namespace
+    cluster = view.blueprint.name
     await delete_kept_secrets(namespace, cluster, env)
     await env.kube.delete("Lease", namespace, cluster)
 
@@ -295,7 +296,8 @@ async def delete_kept_secrets(namespace: str, cluster: str, env: Env) -> None:
 
 async def _delete_claim(instance: str, uid: str, view: ClusterView, env: Env) -> None:
     """Delete an instance's claim. This destroys data, so the Lease is checked again immediately before."""
-    namespace, cluster = view.blueprint.namespace, view.blueprint.name
+    namespace = view.blueprint.namespace
+    cluster = view.blueprint.name
     lease = await env.kube.get("Lease", namespace, cluster)
     state = lease_codec.from_manifest(lease).state if lease is not None else None
     kept = replace(view.facts, lease=state).short_of_copies
@@ -309,10 +311,12 @@ async def _delete_claim(instance: str, uid: str, view: ClusterView, env: Env) ->
 
 async def _replace_claim(instance: str, uid: str, view: ClusterView, env: Env) -> None:
     """Delete a replica's claim, unless its next Pod would be rejected or the primary has changed since the plan."""
-    namespace, cluster = view.blueprint.namespace, view.blueprint.name
+    namespace = view.blueprint.namespace
+    cluster = view.blueprint.name
     if Ref("Pod", instance) in view.existing:
         await _dry_run_pod(instance, view, env)
-    lease, planned = await env.kube.get("Lease", namespace, cluster), view.facts.lease
+    lease = await env.kube.get("Lease", namespace, cluster)
+    planned = view.facts.lease
     if lease is None or planned is None or lease_codec.from_manifest(lease).state.holder != planned.holder:
         raise Unavailable(f"the Lease {cluster} changed: the volume of {instance} is kept for now")
     await delete_claim(namespace, cluster, instance, uid, env)
@@ -380,7 +384,8 @@ async def _take_over(action: TakeOver, view: ClusterView, env: Env, memory: Save
 
 def _agent(view: ClusterView, instance: str) -> tuple[AgentCredentials, str, str]:
     """Return the credentials, name and address for a call to an instance's agent. Raises Unavailable."""
-    found, agent_credentials = view.facts.get(instance), view.agent_credentials
+    found = view.facts.get(instance)
+    agent_credentials = view.agent_credentials
     if agent_credentials is None or found is None or found.pod is None or not found.pod.ip:
         raise Unavailable(f"{instance} has no address")
     return agent_credentials, instance, found.pod.ip

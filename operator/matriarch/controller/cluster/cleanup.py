@@ -97,7 +97,8 @@ async def _erase(key: Key, env: Env, pods: list[Object], claims: list[Object], l
         await env.kube.patch("Lease", key.namespace, key.name, mark)
     for claim in claims:
         if "deletionTimestamp" not in claim["metadata"]:
-            name, uid = claim["metadata"]["name"], claim["metadata"]["uid"]
+            name = claim["metadata"]["name"]
+            uid = claim["metadata"]["uid"]
             log.warning("%s was deleted with the deletion policy Delete: deleting volume %s", key, name)
             await delete_claim(key.namespace, key.name, name, uid, env)
     if pods or claims:

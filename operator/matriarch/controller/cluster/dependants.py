@@ -31,7 +31,8 @@ _CONDITIONS = ("TablesProtected", "Maintained", holds.CONDITION)
 def notify(env: Env, dependant: Object, new_status: Object) -> None:
     """Queue the dependant's cluster if it has a fault, or had one. Call this after its status has been written."""
     find_fault = _FAULTS[dependant["kind"]]
-    before, after = find_fault(dependant), find_fault({**dependant, "status": new_status})
+    before = find_fault(dependant)
+    after = find_fault({**dependant, "status": new_status})
     if before or after:
         key = Key(KIND, dependant["metadata"]["namespace"], dependant["spec"]["cluster"])
         env.queue.add_after(key, INTERVAL if before == after else 0)

@@ -46,7 +46,8 @@ async def execute(plan: Plan, view: ClusterView, env: Env) -> tuple[SavedState, 
     later actions can do without, a volume expansion or a Pod replacement. Any other error is raised, and the completed
     actions stay in effect.
     """
-    memory, refused = plan.memory, None
+    memory = plan.memory
+    refused = None
     for independent, group in groupby(plan.actions, key=lambda a: _is_independent(a, view)):
         if independent:
             refused = await _side_by_side(list(group), view, env, refused)

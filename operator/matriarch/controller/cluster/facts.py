@@ -52,7 +52,8 @@ def pod(obj: Object, agent: Agent | None = None, *, container: str = CONTAINER) 
     (`agent/status.py`). Such a replica counts as ready here. Since when is unknown, because the Pod's condition changed
     when cloning began.
     """
-    metadata, status = obj["metadata"], status_of(obj)
+    metadata = obj["metadata"]
+    status = status_of(obj)
     annotations = metadata.get("annotations") or {}
     conditions = {c["type"]: c for c in status.get("conditions") or ()}
     own = own_container(status, container)
@@ -137,7 +138,8 @@ def _waiting(state: Object, scheduled: Object) -> str:
 
 def claim(obj: Object) -> Claim:
     """Return the facts of a PersistentVolumeClaim."""
-    metadata, status = obj["metadata"], status_of(obj)
+    metadata = obj["metadata"]
+    status = status_of(obj)
     capacity = (status.get("capacity") or {}).get("storage")
     states = [c["type"] for c in status.get("conditions") or () if c.get("status") == "True"]
     states.append((status.get("allocatedResourceStatuses") or {}).get("storage", ""))
@@ -196,7 +198,8 @@ def agent(answer: Object) -> Agent:
     """Parse an agent's InstanceStatus. Fields that an older agent omits get neutral defaults."""
     switchover = answer.get("switchover") or {}
     pending = answer.get("pending_restart") or {}
-    fault, disk = answer.get("illness") or {}, answer.get("disk") or {}
+    fault = answer.get("illness") or {}
+    disk = answer.get("disk") or {}
     return Agent(
         role=_ROLES.get(answer.get("role", ""), "none"),
         state=str(answer.get("state") or "unknown"),
@@ -293,10 +296,13 @@ def _storage_state(saved: Object) -> StorageState:
 
 def parse_saved_state(status: Object) -> SavedState:
     """Return the state that the previous reconcile saved in the status."""
-    handled, last = status.get("handled") or {}, status.get("switchover") or {}
-    rollout, hibernation = status.get("rollout") or {}, status.get("hibernation")
+    handled = status.get("handled") or {}
+    last = status.get("switchover") or {}
+    rollout = status.get("rollout") or {}
+    hibernation = status.get("hibernation")
     conditions = {c.get("type"): c for c in status.get("conditions") or ()}
-    ready, available = conditions.get("Ready") or {}, conditions.get("Available") or {}
+    ready = conditions.get("Ready") or {}
+    available = conditions.get("Available") or {}
     started = parse_time(last.get("startedAt"))
     switchover = None
     if last.get("to") and started is not None:

@@ -126,7 +126,8 @@ def _accepted(view: ClusterView) -> Object | None:
     found = view.existing.get(Ref("ConfigMap", names.config(view.blueprint.name))) or {}
     data = found.get("data") or {}
     try:
-        published, spec = json.loads(data.get(KEY) or "null"), json.loads(data.get(ACCEPTED) or "null")
+        published = json.loads(data.get(KEY) or "null")
+        spec = json.loads(data.get(ACCEPTED) or "null")
     except ValueError:
         return None
     same = isinstance(published, dict) and published.get("uid") == view.resource["metadata"]["uid"]
@@ -163,7 +164,8 @@ async def _gather(resource: Object, env: Env, closed_by: tuple[str, str], *, acc
     if not accepted:
         refused += [f.message for f in findings(defaults, own_image=skips_library_check(cluster))]
     own = env.settings.postgres_images.get(defaults.version, image)
-    preload, reset = await cluster_preload(cluster, env), await resets_sessions(cluster, env)
+    preload = await cluster_preload(cluster, env)
+    reset = await resets_sessions(cluster, env)
     blueprint = Blueprint(cluster, defaults, image, env.settings.slice_family, own, preload, reset)
     blueprint = with_temporary_instance(blueprint)
     refused += source_conflicts(blueprint)
@@ -248,7 +250,8 @@ async def _pooler_pods(b: Blueprint, env: Env) -> tuple[str, ...]:
 
 def _store_lease(lease: Object | None, view: ClusterView) -> str:
     """Store the Lease in the view. Return why its state cannot be parsed, or an empty string if it can."""
-    view.lease, view.lease_object = None, lease
+    view.lease = None
+    view.lease_object = lease
     if lease is None:
         return ""
     try:
@@ -293,7 +296,8 @@ def _instances(view: ClusterView, taken: tuple[Ref, ...]) -> tuple[Instance, ...
     account = view.existing.get(Ref("ServiceAccount", b.name))
     found = []
     for name in sorted({*b.instances, *view.there}, key=names.ordinal):
-        pod, claim = view.existing.get(Ref("Pod", name)), view.existing.get(Ref("PersistentVolumeClaim", name))
+        pod = view.existing.get(Ref("Pod", name))
+        claim = view.existing.get(Ref("PersistentVolumeClaim", name))
         answer = view.answers.get(name)
         agent = cluster_facts.agent(answer) if answer is not None else None
         found.append(

@@ -107,7 +107,8 @@ def _until_turn(key: Key, interval: float) -> float:
 
 def _needs_polling(view: ClusterView) -> bool:
     """Return whether the cluster waits for something that neither raises an event nor shows in a health check."""
-    facts, version = view.facts, view.blueprint.defaults.version
+    facts = view.facts
+    version = view.blueprint.defaults.version
     awaits_certificate = view.certificate_condition is not None and view.certificate_condition.status != "True"
     restores = facts.held or facts.suspended or facts.closed_for
     upgrades = str(view.resource["spec"].get("version", version)) != version
@@ -130,7 +131,8 @@ async def check_health(check: Key, env: Env) -> float | None:
             return None
         view, plan, wanted = unchanged
         requeue = plan.requeue
-        settled.fingerprint, settled.decided_at = current if _is_at_rest(view, plan) else None, view.now
+        settled.fingerprint = current if _is_at_rest(view, plan) else None
+        settled.decided_at = view.now
         METRICS.progress[key.namespace, key.name] = _progress_gauges(view, wanted)
         # The last write followed its own decision, so it is always a little less than a whole interval ago.
         if status.is_progress_due(view, view.resource["status"], wanted, env, early=interval / 2):
@@ -166,8 +168,10 @@ def _decide_again(
 ) -> tuple[ClusterView, Plan, Object] | None:
     """Return the view, plan and status if only progress has changed. Otherwise queue a full reconcile."""
     view = _updated_view(key, settled, answers, env)
-    plan, held_until = _plan(view), view.facts.restarts_held_until
-    before, wanted = view.resource["status"], status.desired_status(view, plan.verdict, plan.memory)
+    plan = _plan(view)
+    held_until = view.facts.restarts_held_until
+    before = view.resource["status"]
+    wanted = status.desired_status(view, plan.verdict, plan.memory)
     window_opened = held_until is not None and held_until <= view.now
     if plan.actions or window_opened or _gathered(answers) != settled.gathered or status.has_changed(before, wanted):
         env.queue.add(key)
@@ -208,7 +212,8 @@ async def _poll_agents(settled: SettledCluster, env: Env) -> dict[str, Mapping[s
 
 
 def _updated_view(key: Key, settled: SettledCluster, answers: dict[str, Mapping[str, Any]], env: Env) -> ClusterView:
-    view, now = settled.view, env.now()
+    view = settled.view
+    now = env.now()
     facts = replace(
         view.facts,
         instances=tuple(

@@ -32,7 +32,8 @@ async def update_lease(
         except Conflict:
             if not retries or (renewed := await _read_renewed(kube, read)) is None:
                 raise
-            read, retries = renewed, retries - 1
+            read = renewed
+            retries = retries - 1
 
 
 async def _read_renewed(kube: Kube, read: LeaseRead) -> LeaseRead | None:

@@ -85,7 +85,8 @@ def _facts(view: ClusterView, name: str) -> SyncFacts:
 
 async def _reconnect(view: ClusterView, env: Env, name: str) -> bool:
     """Ask the replica's agent to reconnect, and return whether it did. The next reconcile retries a failure."""
-    instance, credentials = view.facts.get(name), view.agent_credentials
+    instance = view.facts.get(name)
+    credentials = view.agent_credentials
     if instance is None or instance.agent is None or instance.pod is None or credentials is None:
         return False
     try:

@@ -65,7 +65,9 @@ def _noted(annotation: str | None) -> str | None:
 
 
 def desired_cluster(b: Blueprint) -> DesiredCluster:
-    d, spec, annotations = b.defaults, b.cluster.spec, b.cluster.metadata.annotations
+    d = b.defaults
+    spec = b.cluster.spec
+    annotations = b.cluster.metadata.annotations
     restore_name, _, restore = annotations.get(names.FILLED_BY, "").partition("/")
     restore_name, restore = awaited_restore(b.cluster, "physical") or (restore_name, restore)
     return DesiredCluster(
@@ -191,7 +193,8 @@ def _split_store_advice(b: Blueprint, archive: str) -> str:
 
 def version_conflicts(resource: Object, cluster: DatabaseCluster) -> list[str]:
     """Return an error if the resource asks for a lower version than `cluster`, which has the version of the data."""
-    wanted, found = str(resource["spec"].get("version")), cluster.spec.version
+    wanted = str(resource["spec"].get("version"))
+    found = cluster.spec.version
     if wanted not in VERSIONS or found is None or int(wanted) >= int(found):
         return []
     return [f"spec.version: the volumes hold data of PostgreSQL {found}, which {wanted} cannot read; set that version"]

@@ -97,7 +97,8 @@ def is_progress_due(view: ClusterView, before: Object, wanted: Object, env: Env,
         return False
     if (reported := parse_time(before.get("reportedAt"))) is None:
         return True
-    age, usual = (view.now - reported).total_seconds(), view.blueprint.defaults.sync_interval_milliseconds / 1000
+    age = (view.now - reported).total_seconds()
+    usual = view.blueprint.defaults.sync_interval_milliseconds / 1000
     replication = view.blueprint.cluster.spec.replication
     is_default = replication is None or replication.sync_interval_milliseconds is None
     if is_default and (longer := report_interval(usual, len(env.settled), before, wanted)) > usual:
@@ -131,7 +132,8 @@ async def write(resource: Object, status: Object, env: Env, *, if_unchanged: boo
 
 def desired_status(view: ClusterView, verdict: Verdict, memory: SavedState) -> Object:
     """Return the desired status."""
-    b, facts = view.blueprint, view.facts
+    b = view.blueprint
+    facts = view.facts
     before = status_of(view.resource)
     lease = facts.lease
     mine = [i for i in facts.instances if i.pod is not None or i.claim is not None or i.name in b.instances]
@@ -285,7 +287,8 @@ def _endpoints(view: ClusterView) -> Object:
 
 def _instance(i: Instance, view: ClusterView) -> Object:
     answer = view.answers.get(i.name) or {}
-    lease, stopped = view.facts.lease, view.facts.desired.hibernate and i.pod is None
+    lease = view.facts.lease
+    stopped = view.facts.desired.hibernate and i.pod is None
     named = lease is not None and answer.get("incarnation") in {
         v.incarnation for v in lease.voters if v.instance == i.name
     }

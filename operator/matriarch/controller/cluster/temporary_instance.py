@@ -15,7 +15,8 @@ def with_temporary_instance(b: Blueprint) -> Blueprint:
     The instance votes only if commits would otherwise wait while a replica is re-cloned. As a cascading replica it can
     share a node with another instance, without that node holding two votes.
     """
-    d, state = b.defaults, b.cluster.status.storage
+    d = b.defaults
+    state = b.cluster.status.storage
     electable = d.instances - len(d.delays) - len(d.cascading)
     if state is None or not state.temporary_instance or not can_add_instance(d.instances, electable):
         return b

@@ -52,7 +52,8 @@ class ImageCanary:
             return
 
         def able(cluster: Object) -> Object | None:
-            spec, status = cluster["spec"], status_of(cluster)
+            spec = cluster["spec"]
+            status = status_of(cluster)
             if spec.get("engine") == "sqlite":
                 return None
             wanted = spec.get("image") or settings.postgres_images.get(str(spec["version"]))
@@ -100,7 +101,8 @@ class Upgrades:
         if self._recalled:
             return
         for found in await kube.list("DatabaseCluster", namespace or None):
-            metadata, rollout = found["metadata"], status_of(found).get("rollout") or {}
+            metadata = found["metadata"]
+            rollout = status_of(found).get("rollout") or {}
             if since := parse_time(rollout.get("beganAt")):
                 self._since.setdefault(Key("DatabaseCluster", metadata["namespace"], metadata["name"]), since)
         self._recalled = True

@@ -49,7 +49,10 @@ from matriarch.topology.engine import Operation
 
 CONVERTED_BY = "matriarch.dev/converted-by"
 """The annotation with the uid of the Restore that created a parent."""
-RESTORE, CONNECT, CONVERT, OPEN = "restore-first-member", "join-members", "convert-data", "admit-clients"
+RESTORE = "restore-first-member"
+CONNECT = "join-members"
+CONVERT = "convert-data"
+OPEN = "admit-clients"
 TIME_LIMIT = timedelta(seconds=SLOW_DEADLINE)
 
 
@@ -87,7 +90,8 @@ class _Conversion:
 
 def is_conversion(restore: Restore) -> bool:
     """With `source.store.parent`, the backup has members already, and `replication` only describes them."""
-    overrides, store = restore.spec.target.overrides, restore.spec.source.store
+    overrides = restore.spec.target.overrides
+    store = restore.spec.source.store
     return overrides is not None and overrides.replication is not None and not (store and store.parent)
 
 
@@ -127,7 +131,8 @@ async def _advance(run: _Conversion) -> Verdict:
 
 async def _create_cluster(run: _Conversion) -> Verdict:
     """Create the first member's Restore, and the parent once that has checked the backup."""
-    env, not_ordinary = run.env, "Only the backup of an ordinary PostgreSQL cluster can be converted."
+    env = run.env
+    not_ordinary = "Only the backup of an ordinary PostgreSQL cluster can be converted."
     if await env.kube.get("ConfigMap", run.namespace, topology.journal(run.cluster)) is not None:
         message = f"The data of an earlier cluster {run.cluster} is kept: name a new cluster."
         raise Refused(message, reason="TargetExists")
@@ -137,7 +142,8 @@ async def _create_cluster(run: _Conversion) -> Verdict:
     await create_if_absent(env, manifest)
     child, progress = await _follow_member_restore(run)
     if child.status.step == Step.CREATE:
-        source, checked = await source_of(child, env), child.status.checked or CheckedBackup()
+        source = await source_of(child, env)
+        checked = child.status.checked or CheckedBackup()
         ordinary = new_cluster_manifest(child, source.cluster, checked, physical=bool(begun_physical(child)))
         if ordinary["spec"].get("engine") == "sqlite":
             raise Refused(f"{not_ordinary} Use `matriarch move` first.", reason="UnsupportedByEngine")
@@ -178,7 +184,8 @@ async def _follow_member_restore(run: _Conversion) -> tuple[Restore, Verdict]:
     found = await _read_member_restore(run)
     if found is None:
         raise Refused(f"Restore {run.member_restore} was deleted, or its name is taken.", reason="MemberFailed")
-    part, status = part_of(found, run.member_restore), status_of(found)
+    part = part_of(found, run.member_restore)
+    status = status_of(found)
     if part.phase is Phase.FAILED:
         raise Refused(f"Restore {part.name} failed: {part.message}", reason="MemberFailed")
     run.status.update({key: status[key] for key in ("backupName", "progress") if key in status})
@@ -218,7 +225,8 @@ async def _await_members(run: _Conversion, parent: Object) -> Verdict:
 
 
 async def _run_job(run: _Conversion, parent: Object) -> Verdict:
-    env, uid = run.env, run.restore.metadata.uid
+    env = run.env
+    uid = run.restore.metadata.uid
     if not await journal.acquire(env, run.namespace, run.cluster, run.operation):
         return _working(f"Waiting for another operation of DatabaseCluster {run.cluster}.")
     name = run.status["job"] = job_name(run.cluster, "convert", uid, 1)

@@ -50,7 +50,8 @@ async def apply_database(
     desired: DesiredDatabase, connect: Connect, record: RecordExtensions, conflicts: Mapping[str, str]
 ) -> Outcome:
     """Run one pass. `conflicts` is passed on to `plan_contents`. Errors of PostgreSQL are reported in the outcome."""
-    run, subject = _Pass(desired, connect), f"database {desired.name}"
+    run = _Pass(desired, connect)
+    subject = f"database {desired.name}"
     try:
         await run.apply(record, conflicts)
     except Unavailable as error:
@@ -81,7 +82,8 @@ class _Pass:
     deadline: float | None = None
 
     async def apply(self, record: RecordExtensions, conflicts: Mapping[str, str]) -> None:
-        desired, outcome = self.desired, self.outcome
+        desired = self.desired
+        outcome = self.outcome
         async with self.connect("postgres", SUPERUSER) as connection:
             server = await catalog.read_server(connection, desired.name)
         self.owner = effective_owner(desired, server)
@@ -173,7 +175,8 @@ class _Pass:
 
 
 def _failure(subject: str, action: str, error: asyncpg.PostgresError) -> Pending:
-    state, message = getattr(error, "sqlstate", ""), f"Cannot {action} {subject}: {safe_error_text(error)}."
+    state = getattr(error, "sqlstate", "")
+    message = f"Cannot {action} {subject}: {safe_error_text(error)}."
     if state in _BUSY_STATES:
         return waiting(subject, "DatabaseBusy", f"{message} The operator retries.")
     # Another Database needs the same role, or the audit trigger has just marked the same column.

@@ -15,7 +15,8 @@ from matriarch.resources.members import PARENT_LABEL
 
 
 def unsupported(cluster: DatabaseCluster) -> Verdict | None:
-    name, replication = cluster.metadata.name, cluster.spec.replication
+    name = cluster.metadata.name
+    replication = cluster.spec.replication
     if cluster.is_sqlite:
         message = f"{name} is a SQLite cluster, which has one database and no schemas, roles or policies."
         return Verdict.stalled("UnsupportedCluster", f"{message} Use a Migration for its tables.")

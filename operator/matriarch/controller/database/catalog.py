@@ -202,7 +202,8 @@ async def _read_partitions(
     async with connection.transaction():
         await connection.execute("; ".join(f"SET LOCAL {name} = {each}" for name, each in partitions.SETTINGS.items()))
         rows = await connection.fetch(_REPAIRS, list(parents), names, hypertables, owner)
-    outdated, unprotectable = {row[0] for row in rows if row[1]}, {row[0]: row[2] for row in rows}
+    outdated = {row[0] for row in rows if row[1]}
+    unprotectable = {row[0]: row[2] for row in rows}
     return {
         name: replace(
             tables[name],

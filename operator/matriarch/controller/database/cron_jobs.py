@@ -71,7 +71,8 @@ async def check_jobs(
     connection: Connection, jobs: Sequence[asyncpg.Record], tables: Sequence[TableName]
 ) -> list[Condition]:
     """Return a condition if the policies of `tables` hide rows from any of the jobs."""
-    names, roles = ([table.schema for table in tables], [table.name for table in tables]), [job[1] for job in jobs]
+    names = ([table.schema for table in tables], [table.name for table in tables])
+    roles = [job[1] for job in jobs]
     filtered = await connection.fetch(_FILTERED, *names, roles)
     settings = {row[0]: row[1] for row in await connection.fetch(_ROLE_SETTINGS, roles)}
     found = [

@@ -105,6 +105,7 @@ def _recorded(cluster: DatabaseCluster) -> list[ExtensionUse]:
 
 
 async def _write(env: Env, cluster: DatabaseCluster, uses: list[ExtensionUse]) -> None:
-    metadata, value = cluster.metadata, encode_uses(uses)
+    metadata = cluster.metadata
+    value = encode_uses(uses)
     patch = {"metadata": {"resourceVersion": metadata.resource_version, "annotations": {PRELOADED_FOR: value}}}
     await env.kube.patch("DatabaseCluster", metadata.namespace, metadata.name, patch)

@@ -36,7 +36,8 @@ async def record_row_security(env: Env, cluster: Object) -> Object:
 
 async def awaited_poolers(env: Env, cluster: Object) -> list[Pending]:
     """Keep `TablesProtected` false while a pooler Pod from before the declaration may still serve clients."""
-    pooler, metadata = cluster["spec"].get("pooler"), cluster["metadata"]
+    pooler = cluster["spec"].get("pooler")
+    metadata = cluster["metadata"]
     if pooler is None or pooler.get("resetSessions") is False:
         return []
     pods = await env.kube.list("Pod", metadata["namespace"], {"matriarch.dev/pooler-of": metadata["name"]})

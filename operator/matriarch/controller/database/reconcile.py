@@ -60,8 +60,10 @@ async def reconcile_database(key: Key, env: Env) -> float | None:
 
 
 async def _apply(env: Env, found: Object, stored_cluster: Object) -> Outcome:
-    database, cluster = Database.model_validate(found), DatabaseCluster.model_validate(stored_cluster)
-    desired, databases = desired_database(database, cluster), await list_databases(env, cluster)
+    database = Database.model_validate(found)
+    cluster = DatabaseCluster.model_validate(stored_cluster)
+    desired = desired_database(database, cluster)
+    databases = await list_databases(env, cluster)
     if problems := refusals(database.spec, "spec") + spec_problems(desired):
         return _blocked(Verdict.stalled("InvalidSpec", " ".join(problems)))
     manager = managers(databases).get(desired.name, database).metadata.name
@@ -81,7 +83,8 @@ async def _apply(env: Env, found: Object, stored_cluster: Object) -> Outcome:
         return _blocked(held)
     if database.spec.deletion_policy == "Delete" and not desired.is_application_database:
         await set_finalizer(env, found, FINALIZER, present=True)
-    uses, parameters = extension_uses(cluster, databases), cluster.spec.parameters or {}
+    uses = extension_uses(cluster, databases)
+    parameters = cluster.spec.parameters or {}
     conflicts = {
         use.extension: conflict
         for use in uses
@@ -99,7 +102,8 @@ async def _delete(env: Env, found: Object, stored_cluster: Object | None) -> flo
     if not has_finalizer(found, FINALIZER):
         return None
     if stored_cluster is not None:
-        database, cluster = Database.model_validate(found), DatabaseCluster.model_validate(stored_cluster)
+        database = Database.model_validate(found)
+        cluster = DatabaseCluster.model_validate(stored_cluster)
         desired = desired_database(database, cluster)
         protected = desired.is_application_database or is_reserved_database(desired.name)
         claimed = desired.name in managers(await list_databases(env, cluster))

@@ -15,7 +15,8 @@ from matriarch.kube.listing import list_if_installed
 
 
 def desired_database(database: Database, cluster: DatabaseCluster) -> DesiredDatabase:
-    spec, bootstrap = database.spec, cluster.spec.bootstrap
+    spec = database.spec
+    bootstrap = cluster.spec.bootstrap
     return DesiredDatabase(
         name=database.database_name,
         application_database=(bootstrap.database if bootstrap else None) or "app",

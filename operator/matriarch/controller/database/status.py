@@ -18,8 +18,11 @@ _SUBJECTS_SHOWN = 20
 
 async def report(env: Env, found: Object, outcome: Outcome) -> None:
     """Record the outcome. Nothing is written if it equals the stored status."""
-    database, previous = Database.model_validate(found), status_of(found)
-    spec, generation, now = database.spec, database.metadata.generation, rfc3339(env.now())
+    database = Database.model_validate(found)
+    previous = status_of(found)
+    spec = database.spec
+    generation = database.metadata.generation
+    now = rfc3339(env.now())
     verdict = overall_verdict(outcome)
     protects_tables = bool(spec.row_security or (spec.audit and spec.audit.tables))
     wanted = readiness_conditions(verdict) + extra_conditions(outcome, protects_tables=protects_tables)

@@ -19,7 +19,8 @@ Other refusals can pass, like an exhausted quota, or may depend on who creates t
 
 async def pod_refusal(env: Env, job: Object) -> Forbidden | Invalid | WebhookUnavailable | None:
     """Return the error that creating the Job's Pod would cause now, or None."""
-    template, metadata = job["spec"]["template"], job["metadata"]
+    template = job["spec"]["template"]
+    metadata = job["metadata"]
     identity = {"namespace": metadata["namespace"], "name": metadata["name"]}  # a random name would vary the message
     pod = {"kind": "Pod", "metadata": {**template.get("metadata", {}), **identity}, "spec": template["spec"]}
     try:

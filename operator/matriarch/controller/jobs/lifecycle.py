@@ -106,6 +106,7 @@ async def resume_job(env: Env, namespace: str, name: str) -> None:
 
 async def expire_soon(env: Env, manifest: Object, seconds: int = FINISHED_KEPT) -> None:
     """Shorten a finished Job's TTL, once its result is recorded in a status."""
-    metadata, change = manifest["metadata"], {"spec": {"ttlSecondsAfterFinished": seconds}}
+    metadata = manifest["metadata"]
+    change = {"spec": {"ttlSecondsAfterFinished": seconds}}
     with contextlib.suppress(NotFound):
         await env.kube.patch("Job", metadata["namespace"], metadata["name"], change)

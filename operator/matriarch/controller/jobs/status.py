@@ -83,11 +83,13 @@ def _least(made: job_result.BackupResult) -> int:
 def job_status(job: Object, pods: Iterable[Object], now: datetime) -> JobStatus:
     """Summarize a Job and its Pods."""
     conditions = {c["type"]: c for c in status_of(job).get("conditions") or () if c.get("status") == "True"}
-    state, reason = JobState.ACTIVE, ""
+    state = JobState.ACTIVE
+    reason = ""
     if "Complete" in conditions:
         state = JobState.SUCCEEDED
     elif "Failed" in conditions:
-        state, reason = JobState.FAILED, conditions["Failed"].get("reason") or "JobFailed"
+        state = JobState.FAILED
+        reason = conditions["Failed"].get("reason") or "JobFailed"
     newest_first = sorted(pods, key=lambda pod: pod["metadata"].get("creationTimestamp") or "", reverse=True)
     waiting = _waiting(newest_first[0], now) if newest_first and state is JobState.ACTIVE else ""
     pending = _pending(newest_first[0], now) if newest_first and state is JobState.ACTIVE else timedelta(0)
@@ -160,7 +162,8 @@ def pod_result(pod: Object) -> job_result.Result | None:
 
 def _waiting(pod: Object, now: datetime) -> str:
     """Return a sentence that explains why the Pod is not running, or an empty string if nothing is unusual."""
-    status, name = status_of(pod), pod["metadata"]["name"]
+    status = status_of(pod)
+    name = pod["metadata"]["name"]
     for container in (*(status.get("initContainerStatuses") or ()), *(status.get("containerStatuses") or ())):
         if container.get("name") not in (
             CONTAINER,

@@ -46,7 +46,8 @@ def job_template(
     quantity of bytes per second. `version` (PostgreSQL's major version) and `account` apply while the cluster does
     not exist yet. Raises Refused if the operator has no image for the version.
     """
-    kind, cluster = kind_of(payload, sqlite=context.is_sqlite), context.cluster
+    kind = kind_of(payload, sqlite=context.is_sqlite)
+    cluster = context.cluster
     assert (place is None) == (kind.store is None), "the store does not fit the kind of Job"
     member: dict[str, Any] = {kind.task: payload}
     spec = job_spec.JobSpec(

@@ -47,14 +47,18 @@ async def gather(found: Object, env: Env) -> Gathered:
     schedule = MaintenanceSchedule.model_validate(found)
     cluster = await context.gather(schedule.metadata.namespace, schedule.spec.cluster, env)
     try:
-        window, interruption = window_of(schedule.spec), await _interruption(schedule, cluster, env)
+        window = window_of(schedule.spec)
+        interruption = await _interruption(schedule, cluster, env)
     except Refused as error:
-        window, interruption = None, Verdict.stalled(error.reason, str(error))
+        window = None
+        interruption = Verdict.stalled(error.reason, str(error))
     return Gathered(found=found, schedule=schedule, cluster=cluster, window=window, interruption=interruption)
 
 
 async def schedule_facts(gathered: Gathered, window: Window, env: Env) -> ScheduleFacts:
-    schedule, status, cluster = gathered.schedule, gathered.schedule.status, gathered.cluster.cluster
+    schedule = gathered.schedule
+    status = gathered.schedule.status
+    cluster = gathered.cluster.cluster
     request = schedule.metadata.annotations.get(REQUEST, "")[:1024]
     return ScheduleFacts(
         now=gathered.cluster.now,

@@ -44,14 +44,16 @@ def owned(gathered: Gathered, kind: str, name: str, **body: object) -> Object:
 
 async def start_job(env: Env, gathered: Gathered, run: MaintenanceRun) -> None:
     """Raises one of `lifecycle.REFUSALS` if an object is rejected."""
-    cluster, name = gathered.cluster, gathered.run_name(run.number)
+    cluster = gathered.cluster
+    name = gathered.run_name(run.number)
     seconds = round((datetime.fromisoformat(run.deadline) + OVERTIME - cluster.now).total_seconds())
     server = ServerSpec(hosts=(names.write_host(cluster.name, cluster.namespace),), user="postgres", prefer="primary")
     task = await _task(env, gathered, run)
     template = job_template(env, cluster, None, task, name=name, owner=gathered.found, server=server)
     # Kubernetes would turn `$$` in a table's name into `$`.
     template = replace(template, deadline=seconds, task=template.task.replace("$", "\\u0024"))
-    report, rules = owned(gathered, "ConfigMap", name), [policy_rule("", "configmaps", ["patch"], [name])]
+    report = owned(gathered, "ConfigMap", name)
+    rules = [policy_rule("", "configmaps", ["patch"], [name])]
     for each in (report, *bound_role(report["metadata"], names.backup_account(cluster.name), rules)):
         await create_if_absent(env, each)
     if cluster.is_sqlite:
@@ -67,7 +69,8 @@ async def revoke_access(env: Env, namespace: str, name: str) -> None:
 
 
 async def _task(env: Env, gathered: Gathered, run: MaintenanceRun) -> MaintainTask:
-    spec, cluster = gathered.schedule.spec, gathered.cluster.cluster_object
+    spec = gathered.schedule.spec
+    cluster = gathered.cluster.cluster_object
     defaults = MaintainTask(tasks=(), deadline="")
     assert cluster is not None
     return MaintainTask(
@@ -96,7 +99,8 @@ async def _task(env: Env, gathered: Gathered, run: MaintenanceRun) -> MaintainTa
 
 
 async def _certificate(env: Env, gathered: Gathered, seconds: int) -> dict[str, str]:
-    cluster, life = gathered.cluster, timedelta(seconds=seconds)
+    cluster = gathered.cluster
+    life = timedelta(seconds=seconds)
     files = await client_files(env, cluster.namespace, cluster.name, "postgres", cluster.now, life)
     cleanup = await client_files(env, cluster.namespace, cluster.name, CLEANUP_LOGIN, cluster.now, life)
     return secret_data(files | {CLEANUP_CERTIFICATE: cleanup["tls.crt"], CLEANUP_KEY: cleanup["tls.key"]})

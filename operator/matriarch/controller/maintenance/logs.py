@@ -30,7 +30,8 @@ async def review_logs(kube: Kube, cluster: Object, periods: Mapping[str, str], n
         return []
     if cause := _skip_cause(cluster["spec"]):
         return [skipped_log(task, cause) for task in periods]
-    namespace, name = cluster["metadata"]["namespace"], cluster["metadata"]["name"]
+    namespace = cluster["metadata"]["namespace"]
+    name = cluster["metadata"]["name"]
     tallies = {task: new_tally(task, period, now) for task, period in periods.items()}
     parser = LogParser(("postgres", (cluster["spec"].get("bootstrap") or {}).get("owner") or "app"))
     reader = _Reader(kube, namespace, parser, list(tallies.values()), now)
@@ -87,11 +88,13 @@ class _Reader:
         async for time, _ in self._entries(pod, {**query, "limitBytes": "64"}):
             log.first = log.first or time
         log.first = log.first or self.now
-        since, count = min(tally.since for tally in self.tallies), 0
+        since = min(tally.since for tally in self.tallies)
+        count = 0
         entries = self._entries(pod, {**query, "sinceTime": f"{since:%Y-%m-%dT%H:%M:%SZ}"})
         async with contextlib.aclosing(entries):
             async for time, line in entries:
-                log.last, count = time, count + 1
+                log.last = time
+                count = count + 1
                 if source := self.parser.parse(line):
                     for tally in self.tallies:
                         tally.add(source, time, pod)

@@ -32,7 +32,9 @@ async def reconcile_maintenance(key: Key, env: Env) -> float | None:
     if found is None or found["metadata"].get("deletionTimestamp"):
         return None
     gathered = await gather(found, env)
-    status, window, now = gathered.schedule.status, gathered.window, gathered.cluster.now
+    status = gathered.schedule.status
+    window = gathered.window
+    now = gathered.cluster.now
     if status.active is not None:
         return await _continue_run(env, gathered, status.active)
     if window is None:
@@ -49,7 +51,8 @@ async def reconcile_maintenance(key: Key, env: Env) -> float | None:
 
 
 async def _continue_run(env: Env, gathered: Gathered, run: MaintenanceRun) -> float:
-    status, outcome = gathered.schedule.status, await advance(env, gathered, run)
+    status = gathered.schedule.status
+    outcome = await advance(env, gathered, run)
     if isinstance(outcome, RunReport):
         await _end_run(env, gathered, run, outcome)
         return 0.0
@@ -59,10 +62,12 @@ async def _continue_run(env: Env, gathered: Gathered, run: MaintenanceRun) -> fl
 
 
 async def _end_run(env: Env, gathered: Gathered, run: MaintenanceRun, report: RunReport) -> None:
-    namespace, name = gathered.cluster.namespace, gathered.run_name(run.number)
+    namespace = gathered.cluster.namespace
+    name = gathered.run_name(run.number)
     status = with_report(gathered, run, report)
     await _record(env, gathered, status, Verdict.ready("Scheduled", "Waiting for the next window."))
-    reason, message = f"Maintenance{report.result}", f"{report.summary} See ConfigMap {name}."
+    reason = f"Maintenance{report.result}"
+    message = f"{report.summary} See ConfigMap {name}."
     await env.recorder.record(gathered.found, reason, message, kind="Normal" if report.result == "Clean" else "Warning")
     for old in {r.config_map for r in gathered.schedule.status.reports} - {r.config_map for r in status.reports}:
         if old.startswith(name.removesuffix(str(run.number))):  # A status can be edited, or restored from a copy.

@@ -59,7 +59,8 @@ def _stop_cause(gathered: Gathered, run: MaintenanceRun) -> str | None:
 
 
 async def _advance_job(env: Env, gathered: Gathered, run: MaintenanceRun, name: str) -> MaintenanceRun:
-    namespace, now = gathered.cluster.namespace, gathered.cluster.now
+    namespace = gathered.cluster.namespace
+    now = gathered.cluster.now
     job = await read_job(env, namespace, name, gathered.schedule.metadata.uid, now)
     is_late = now >= datetime.fromisoformat(run.deadline)
     awaited = job.outcome("maintenance run", now)
@@ -93,7 +94,9 @@ def _drills(gathered: Gathered, run: MaintenanceRun) -> Drills:
 
 
 async def _finish(env: Env, gathered: Gathered, run: MaintenanceRun, drills: Drills) -> RunReport:
-    name, cluster, dry_run = gathered.run_name(run.number), gathered.cluster, bool(run.dry_run)
+    name = gathered.run_name(run.number)
+    cluster = gathered.cluster
+    dry_run = bool(run.dry_run)
     data = await _report_data(env, cluster.namespace, name)
     parts: list[TaskResult] = []
     with contextlib.suppress(KeyError, ValueError):

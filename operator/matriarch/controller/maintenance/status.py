@@ -36,7 +36,8 @@ def with_run(gathered: Gathered, run: Run) -> MaintenanceScheduleStatus:
 
 
 def with_report(gathered: Gathered, run: MaintenanceRun, report: RunReport) -> MaintenanceScheduleStatus:
-    status, name = gathered.schedule.status, gathered.run_name(run.number)
+    status = gathered.schedule.status
+    name = gathered.run_name(run.number)
     tasks = {task.name: task for task in status.tasks}
     for task in () if run.dry_run else report.tasks:
         earlier = tasks[task.name].completed_on if task.name in tasks else None
@@ -70,7 +71,8 @@ def with_report(gathered: Gathered, run: MaintenanceRun, report: RunReport) -> M
 
 
 def status_document(gathered: Gathered, status: MaintenanceScheduleStatus, verdict: Verdict) -> Object:
-    now, window = gathered.cluster.now, gathered.window
+    now = gathered.cluster.now
+    window = gathered.window
     wanted = [*readiness_conditions(verdict), _maintained(gathered, status)]
     if gathered.schedule.spec.suspend:
         wanted.append(Condition("Suspended", "True", "BySpec", "spec.suspend is true."))
@@ -93,7 +95,8 @@ def _maintained(gathered: Gathered, status: MaintenanceScheduleStatus) -> Condit
         ("NeedsAttention", "With findings", [task for task in tasks if task.findings]),
     ):
         if affected:
-            names, reports = ", ".join(t.name for t in affected), ", ".join(sorted({t.config_map for t in affected}))
+            names = ", ".join(t.name for t in affected)
+            reports = ", ".join(sorted({t.config_map for t in affected}))
             return Condition("Maintained", "False", reason, f"{problem}: {names}. See ConfigMap {reports}.")
     if not tasks:
         return Condition("Maintained", "Unknown", "NoRunYet", "No task has run yet.")

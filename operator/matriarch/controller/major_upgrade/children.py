@@ -50,7 +50,8 @@ def backup_manifest(view: ClusterView, upgrade: Upgrade) -> Object:
 
 async def step_job(view: ClusterView, upgrade: Upgrade, env: Env) -> Object:
     """Return the Job of the current step, in the image of the new version. Raises Refused."""
-    b, primary = view.blueprint, view.facts.holder
+    b = view.blueprint
+    primary = view.facts.holder
     context = await backup_context.gather(b.namespace, b.name, env)
     name = child_name(b.name, upgrade, upgrade.step)
     image = b.cluster.spec.image or env.settings.postgres_images[upgrade.to_version]

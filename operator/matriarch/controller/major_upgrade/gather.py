@@ -45,8 +45,10 @@ def to_status(upgrade: Upgrade) -> dict[str, object]:
 
 
 async def gather(view: ClusterView, spec_version: str, verdict: Verdict, env: Env) -> tuple[UpgradeFacts, JobStatus]:
-    b, cluster = view.blueprint, view.facts
-    upgrade, lease = from_status(b.cluster.status.major_upgrade), cluster.lease
+    b = view.blueprint
+    cluster = view.facts
+    upgrade = from_status(b.cluster.status.major_upgrade)
+    lease = cluster.lease
     step = upgrade.step if upgrade is not None and upgrade.phase is Phase.RUNNING else None
     primary = cluster.primary
     hold = lease.filling if lease is not None and lease.suspended else None

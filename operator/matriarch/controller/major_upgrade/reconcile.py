@@ -30,7 +30,8 @@ async def advance_upgrade(resource: Object, view: ClusterView, plan: Plan, env: 
 
     `resource` has the spec as the user wrote it. The view has the version of the data.
     """
-    wanted, last = str(resource["spec"].get("version")), view.blueprint.cluster.status.major_upgrade
+    wanted = str(resource["spec"].get("version"))
+    last = view.blueprint.cluster.status.major_upgrade
     settled = last is None or last.phase in (Phase.COMPLETE, Phase.CANCELLED)
     if (settled and wanted == view.blueprint.defaults.version) or wanted not in VERSIONS or view.facts.refusals:
         return plan
@@ -43,7 +44,8 @@ async def advance_upgrade(resource: Object, view: ClusterView, plan: Plan, env: 
         except REFUSALS as error:
             if decision.action in (Action.HOLD, Action.COMMIT):
                 raise
-            recorded, decision = decision.upgrade, fail_upgrade(facts, str(error))
+            recorded = decision.upgrade
+            decision = fail_upgrade(facts, str(error))
             await _record(resource, recorded, decision.upgrade, env)
     upgrade = decision.upgrade
     moved_on = _position(facts.upgrade) != _position(upgrade)

@@ -21,7 +21,8 @@ class ClusterMetrics(NamedTuple):
 
 def cluster_gauges(resource: Mapping[str, Any]) -> ClusterMetrics:
     """Return the metrics of a DatabaseCluster. Unknown values are omitted."""
-    spec, status = resource.get("spec") or {}, resource.get("status") or {}
+    spec = resource.get("spec") or {}
+    status = resource.get("status") or {}
     conditions = tuple((c["type"], c["status"], c["reason"]) for c in status.get("conditions") or ())
     if hibernates := any(kind == "Hibernated" for kind, _, _ in conditions):  # an intended stop must raise no alert
         conditions = tuple(condition for condition in conditions if condition[0] != "Available")
@@ -60,7 +61,8 @@ def _comparison_gauges(status: Mapping[str, Any]) -> dict[str, float]:
 
 
 def _topology_gauges(topology: Mapping[str, Any]) -> dict[str, float]:
-    members, links = topology.get("members") or (), topology.get("links") or ()
+    members = topology.get("members") or ()
+    links = topology.get("links") or ()
     gauges = {
         "matriarch_cluster_members": float(len(members)),
         "matriarch_cluster_members_ready": float(sum(m["ready"] and m["state"] == "Active" for m in members)),

@@ -87,7 +87,8 @@ def _rehearsal_job(env: Env, found: Object, migration: Migration, run: Run, clus
 
 
 def _options(migration: Migration, *, pinned: bool) -> MigrationOptions:
-    spec, defaults = migration.spec, MigrationOptions(tool="prisma")
+    spec = migration.spec
+    defaults = MigrationOptions(tool="prisma")
     return MigrationOptions(
         tool=spec.tool or defaults.tool,
         flat=spec.source.config_map is not None,
@@ -104,14 +105,16 @@ def _options(migration: Migration, *, pinned: bool) -> MigrationOptions:
 
 def backup_manifest(migration: Migration, run: Run) -> Object:
     """Return the Backup before the deploy. It has no owner, so it outlives the Migration."""
-    metadata, settings = migration.metadata, migration.spec.backup
+    metadata = migration.metadata
+    settings = migration.spec.backup
     spec = {"cluster": migration.spec.cluster, "target": "primary", "store": settings.store if settings else None}
     return backup_resource(metadata.namespace, child_name(migration, run), spec, {MIGRATION: metadata.name})
 
 
 def restore_manifest(migration: Migration, run: Run) -> Object:
     """Return the Restore after a failed deploy. It is deleted with the Migration, when the application starts again."""
-    name, cluster = child_name(migration, run), migration.spec.cluster
+    name = child_name(migration, run)
+    cluster = migration.spec.cluster
     return {
         "kind": "Restore",
         "metadata": child_metadata(migration.reference, name, controller=False),

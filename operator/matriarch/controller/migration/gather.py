@@ -50,12 +50,14 @@ def child_name(migration: Migration, run: Run, purpose: str = "migrate") -> str:
 
 
 async def gather(migration: Migration, env: Env) -> Gathered:
-    spec, metadata = migration.spec, migration.metadata
+    spec = migration.spec
+    metadata = migration.metadata
     cluster = await context.gather(metadata.namespace, spec.cluster, env)
     config_map = None
     if spec.source.config_map is not None:
         config_map = await env.kube.get("ConfigMap", metadata.namespace, spec.source.config_map.name)
-    run, resolve = read_run(migration.status.run), metadata.annotations.get(RESOLVE)
+    run = read_run(migration.status.run)
+    resolve = metadata.annotations.get(RESOLVE)
     others = [r for r in cluster.restores if not is_owned_by(r, metadata.uid)]
     completed = [r["status"].get("finishedAt") for r in others if status_of(r).get("phase") == Phase.COMPLETE]
     # No run starts beside these two. It queues for the others once it has a number.
@@ -85,7 +87,8 @@ async def gather(migration: Migration, env: Env) -> Gathered:
     )
     if run is None or run.step is None:
         return Gathered(facts, cluster, ABSENT, None)
-    name, selector = child_name(migration, run), run.selector or facts.selector
+    name = child_name(migration, run)
+    selector = run.selector or facts.selector
     facts = replace(
         facts,
         workloads=await read_workloads(env, metadata.namespace, selector, ends=True) if selector else (),
@@ -147,7 +150,8 @@ def _revision(migration: Migration, cluster: BackupContext, config_map: Object |
 def _obstacle(
     migration: Migration, cluster: BackupContext, config_map: Object | None, holder: Operation | None
 ) -> Verdict | None:
-    spec, name = migration.spec, migration.spec.cluster
+    spec = migration.spec
+    name = migration.spec.cluster
     if invalid := refusals(spec, "spec"):
         return Verdict.stalled("InvalidSpec", "; ".join(invalid))
     if cluster.cluster is None:

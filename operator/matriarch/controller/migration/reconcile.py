@@ -69,7 +69,9 @@ async def reconcile_migration(key: Key, env: Env) -> float | None:
 
 
 async def _act(env: Env, found: Object, migration: Migration, gathered: Gathered, plan: MigrationPlan) -> None:
-    run, namespace, uid = plan.run, migration.metadata.namespace, migration.metadata.uid
+    run = plan.run
+    namespace = migration.metadata.namespace
+    uid = migration.metadata.uid
     if run is None:
         return
     match plan.action:
@@ -95,7 +97,8 @@ async def _record(env: Env, found: Object, gathered: Gathered, plan: MigrationPl
     if run is not None and run.step is Step.DEPLOY and _position(gathered.facts) != _position(plan):
         # This comes first, because the status lets the cluster's next Migration create the same login.
         await revoke_tool_login(env, Migration.model_validate(found), run, gathered.cluster)
-    metadata, previous = found["metadata"], status_of(found)
+    metadata = found["metadata"]
+    previous = status_of(found)
     resolve = (metadata.get("annotations") or {}).get(RESOLVE)
     status = migration_status(found, gathered.facts, plan, gathered.report, resolve=resolve)
     METRICS.migrations[metadata["namespace"], found["spec"]["cluster"], metadata["name"]] = migration_gauges(status)

@@ -31,7 +31,9 @@ def migration_status(
     found: Object, facts: MigrationFacts, plan: MigrationPlan, report: MigrationResult | None, *, resolve: str | None
 ) -> Object:
     """Return the whole status. `report` is from the current step's Job, and `resolve` is the annotation's value."""
-    previous, before, run = status_of(found), facts.run, plan.run
+    previous = status_of(found)
+    before = facts.run
+    run = plan.run
     is_new = run is not None and (before is None or before.number != run.number)
     status = {key: value for key, value in previous.items() if not is_new or key in _KEPT_BETWEEN_RUNS}
     if run is not None:

@@ -57,7 +57,8 @@ async def grant_tool_login(env: Env, migration: Migration, run: Run, cluster: Ba
     except (Unavailable, asyncpg.PostgresError) as error:
         log.warning("cannot create the login of Job %s: %s", name, safe_error_text(error))
         return None
-    authority, poolers = pki.text(application, "ca.crt"), pooler_suffixes(application)
+    authority = pki.text(application, "ca.crt")
+    poolers = pooler_suffixes(application)
     secret = {
         "kind": "Secret",
         "metadata": child_metadata(migration.reference, name, controller=False),

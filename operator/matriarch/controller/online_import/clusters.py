@@ -38,7 +38,8 @@ async def read_clusters(env: Env, resource: Import) -> dict[str, DatabaseCluster
 
 
 async def deleted_sides(env: Env, resource: Import) -> tuple[str, ...]:
-    namespace, named = resource.metadata.namespace, cluster_names(resource).items()
+    namespace = resource.metadata.namespace
+    named = cluster_names(resource).items()
     return tuple([side for side, name in named if await env.kube.get("DatabaseCluster", namespace, name) is None])
 
 
@@ -58,7 +59,8 @@ async def admit(env: Env, found: Object, clusters: dict[str, DatabaseCluster]) -
 
 async def inherit_session_reset(env: Env, clusters: dict[str, DatabaseCluster]) -> None:
     """The source's policies arrive with its tables, so the target's pooler must keep tenants apart too."""
-    source, target = clusters.get("source"), clusters["target"]
+    source = clusters.get("source")
+    target = clusters["target"]
     if source and (ROW_SECURITY in source.metadata.annotations or await resets_sessions(source, env)):
         await record_row_security(env, {"metadata": target.metadata.model_dump()})
 
@@ -67,7 +69,8 @@ async def pooler_pods(env: Env, resource: Import) -> tuple[PoolerPod, ...]:
     found = []
     for side, name in cluster_names(resource).items():
         for pod in await env.kube.list("Pod", resource.metadata.namespace, {"matriarch.dev/pooler-of": name}):
-            metadata, status = pod["metadata"], pod.get("status") or {}
+            metadata = pod["metadata"]
+            status = pod.get("status") or {}
             if status.get("podIP") and status.get("phase") not in ("Succeeded", "Failed"):
                 found.append(PoolerPod(side, metadata["name"], status["podIP"], "deletionTimestamp" in metadata))
     return tuple(found)

@@ -26,14 +26,19 @@ class ImportCredentials:
     """Serves one reconcile, and reads each Secret once. The methods raise Refused or Unavailable."""
 
     def __init__(self, env: Env, resource: Import, clusters: dict[str, DatabaseCluster]) -> None:
-        self._env, self._resource, self._clusters = env, resource, clusters
+        self._env = env
+        self._resource = resource
+        self._clusters = clusters
         self._namespace = resource.metadata.namespace
         self._guard = SecretGuard(env.kube, self._namespace)
         self._secrets: dict[str, Object | None] = {}
 
     async def config(self, stored: Config | None) -> Config:
-        spec, target, source = self._resource.spec, self._clusters["target"], self._clusters.get("source")
-        rollback, exclude = spec.rollback or ImportRollback(), spec.exclude or ImportExclusions()
+        spec = self._resource.spec
+        target = self._clusters["target"]
+        source = self._clusters.get("source")
+        rollback = spec.rollback or ImportRollback()
+        exclude = spec.exclude or ImportExclusions()
         poolers = [pooler for c in self._clusters.values() if (pooler := fill(c.name, c.spec).pooler)]
         return Config(
             source=await (self._superuser(source, stored.source if stored else None) if source else self._outside()),
@@ -56,8 +61,10 @@ class ImportCredentials:
 
     async def route(self, side: str) -> Route:
         """Return the route from this side's pooler to the other side."""
-        own, other = self._clusters[side], self._clusters.get("source" if side == "target" else "target")
-        database, passwords = fill(own.name, own.spec).database, await self._given_passwords()
+        own = self._clusters[side]
+        other = self._clusters.get("source" if side == "target" else "target")
+        database = fill(own.name, own.spec).database
+        passwords = await self._given_passwords()
         owner = pki.text(await self._generated(names.app_secret(own.name)), "username")
         if other is None:
             outside = await self._outside()
@@ -70,10 +77,12 @@ class ImportCredentials:
 
     async def _outside(self) -> Endpoint:
         source = self._resource.spec.source
-        name, key = source.secret_name or "", source.key or "uri"
+        name = source.secret_name or ""
+        key = source.key or "uri"
         secret = await self._secret(name)
         await self._guard.check("source.secretName", name, secret, [key, "ca.crt"])
-        url, ca = pki.text(secret, key).strip(), pki.text(secret, "ca.crt")
+        url = pki.text(secret, key).strip()
+        ca = pki.text(secret, "ca.crt")
         if not url:
             raise Unavailable(f"Waiting for Secret {name} with a URL in the key {key}.", reason="SecretMissing")
         if ca and (not pki.fingerprints(ca) or "PRIVATE KEY" in ca):
@@ -103,7 +112,8 @@ class ImportCredentials:
         # Only a cluster with `superuserAccess` asks for a password.
         password = pki.text(await self._secret(names.superuser_secret(cluster.name)), "password").strip() or "unused"
         # A subscription stores the replication password, so that must survive the loss of the worker's Secret.
-        key, purpose = pki.text(authority, "heartbeat.key"), f"Import {self._resource.metadata.name}"
+        key = pki.text(authority, "heartbeat.key")
+        purpose = f"Import {self._resource.metadata.name}"
         return Endpoint(
             url=cluster_url(cluster, SUPERUSER, password),
             ca=await self._ca(cluster),
@@ -127,8 +137,6 @@ class ImportCredentials:
 
 
 def cluster_url(cluster: DatabaseCluster, user: str, password: str) -> str:
-    host, database = (
-        names.write_host(cluster.name, cluster.metadata.namespace),
-        fill(cluster.name, cluster.spec).database,
-    )
+    host = names.write_host(cluster.name, cluster.metadata.namespace)
+    database = fill(cluster.name, cluster.spec).database
     return f"postgresql://{quote(user, safe='')}:{quote(password, safe='')}@{host}/{database}"

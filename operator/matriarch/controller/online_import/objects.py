@@ -23,8 +23,10 @@ from matriarch.resources import online_import
 
 class ImportObjects:
     def __init__(self, env: Env, resource: Import) -> None:
-        self._env, self._resource = env, resource
-        self._namespace, self._name = resource.metadata.namespace, online_import.worker_name(resource.metadata.name)
+        self._env = env
+        self._resource = resource
+        self._namespace = resource.metadata.namespace
+        self._name = online_import.worker_name(resource.metadata.name)
 
     async def read_report(self) -> Report | None:
         with suppress(KeyError, ValueError):
@@ -33,7 +35,9 @@ class ImportObjects:
 
     async def apply_worker(self, clusters: dict[str, DatabaseCluster], request: Request) -> None:
         """Raises Refused or Unavailable."""
-        credentials, stored, target = ImportCredentials(self._env, self._resource, clusters), None, clusters["target"]
+        credentials = ImportCredentials(self._env, self._resource, clusters)
+        stored = None
+        target = clusters["target"]
         with suppress(ValueError):
             stored = from_document(Config, json.loads(pki.text(await self._own("Secret"), CONFIG_KEY)))
         files = {CONFIG_KEY: _json(await credentials.config(stored)), REQUEST_KEY: _json(request)}
@@ -73,7 +77,8 @@ class ImportObjects:
         return images.get(fill(newest.name, newest.spec).version) or newest.spec.image or images[max(images)]
 
     async def _apply(self, desired: Object) -> None:
-        kind, name = desired["kind"], desired["metadata"]["name"]
+        kind = desired["kind"]
+        name = desired["metadata"]["name"]
         found = await self._env.kube.get(kind, self._namespace, name)
         if found is not None and not is_owned_by(found, self._resource.metadata.uid):
             other = labels_of(found).get(online_import.IMPORT_OF)

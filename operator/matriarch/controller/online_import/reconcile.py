@@ -112,7 +112,8 @@ async def _run_worker(env: Env, found: Object, resource: Import, request: Reques
 
 async def _keep_finished(env: Env, found: Object, resource: Import, fields: Object) -> None:
     """Remove the worker. The closed side's pooler keeps forwarding, so its route follows changes of passwords."""
-    objects, writable = ImportObjects(env, resource), fields.get("writable")
+    objects = ImportObjects(env, resource)
+    writable = fields.get("writable")
     message = "It was created in stage Finished, so nothing was imported or checked."
     if writable:
         message = f"The {writable} accepts writes. The other side is read-only and no longer updated."

@@ -31,7 +31,8 @@ def worker_verdict(name: str, report: Report | None, request: Request, now: date
 
 
 async def write_status(env: Env, found: Object, verdict: Verdict, fields: Object) -> None:
-    resource, previous = Import.model_validate(found), found.get("status") or {}
+    resource = Import.model_validate(found)
+    previous = found.get("status") or {}
     metadata = resource.metadata
     status = fields | common_status(found, fields.get("phase", "NotStarted"), readiness_conditions(verdict), env.now())
     if RETRY in metadata.annotations:

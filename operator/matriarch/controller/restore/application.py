@@ -71,7 +71,8 @@ def _is_ours(obj: Object) -> bool:
 
 
 def _workload(kind: str, obj: Object, pods: int) -> Workload:
-    metadata, status = obj["metadata"], status_of(obj)
+    metadata = obj["metadata"]
+    status = status_of(obj)
     # The status is stale until the workload's controller has observed the latest change.
     stale = int(status.get("observedGeneration") or 0) < int(metadata.get("generation") or 0)
     return Workload(

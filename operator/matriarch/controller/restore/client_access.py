@@ -36,7 +36,8 @@ async def update_client_access(resource: Object, env: Env) -> tuple[str, str]:
 
     Return the Restore's uid and a readable name for whatever replaces the data. Both are empty if clients are allowed.
     """
-    namespace, cluster = resource["metadata"]["namespace"], resource["metadata"]["name"]
+    namespace = resource["metadata"]["namespace"]
+    cluster = resource["metadata"]["name"]
     found = await env.kube.get("ConfigMap", namespace, names.config(cluster))
     document = _document(found)
     before = str(document.get("closed_by") or "")
@@ -44,10 +45,12 @@ async def update_client_access(resource: Object, env: Env) -> tuple[str, str]:
     if not uid and before == hibernation.CLOSED_BY:
         return "", ""  # the cluster reconciler admits clients again when the cluster wakes
     if not uid and before and await _is_left_empty(resource, env):
-        uid, name = before, "an unfinished Restore"
+        uid = before
+        name = "an unfinished Restore"
     if not uid and before and (pod := await _still_writes(namespace, cluster, env)):
         # The Restore is gone but its Pod still runs. Clients would write to data that is about to be replaced.
-        uid, name = before, f"Pod {pod} of a deleted Restore"
+        uid = before
+        name = f"Pod {pod} of a deleted Restore"
     if document and uid != before:
         assert found is not None
         await _update_config(namespace, found, document, uid, env)
@@ -75,7 +78,8 @@ def _document(config: Object | None) -> Object:
 
 async def _wanted(namespace: str, cluster: str, env: Env) -> tuple[str, str]:
     for found in await env.kube.list("Restore", namespace):
-        spec, metadata = found.get("spec") or {}, found["metadata"]
+        spec = found.get("spec") or {}
+        metadata = found["metadata"]
         here = (spec.get("target") or {}).get("cluster") == cluster and spec.get("inPlace")
         if not here or is_finished(found) or metadata.get("deletionTimestamp"):
             continue

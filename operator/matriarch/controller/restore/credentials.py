@@ -32,7 +32,8 @@ async def grant(env: Env, restore: Object, cluster: str, now: datetime) -> None:
 
     Raises Unavailable while the cluster has no CA to sign it.
     """
-    namespace, uid = restore["metadata"]["namespace"], restore["metadata"]["uid"]
+    namespace = restore["metadata"]["namespace"]
+    uid = restore["metadata"]["uid"]
     name = secret_of(restore, cluster)
     there = await env.kube.get("Secret", namespace, name)
     if there is not None:

@@ -66,7 +66,8 @@ async def facts(
     job_status: JobStatus,
     env: Env,
 ) -> RestoreFacts:
-    status, namespace = restore.status, context.namespace
+    status = restore.status
+    namespace = context.namespace
     step = current_step(restore, mode)
     checking = step is Step.CHECK
     needs: tuple[JobDependency, ...] = ()
@@ -158,7 +159,8 @@ async def _with_hold(known: RestoreFacts, context: BackupContext, step: Step | N
 
 
 async def _with_workloads(known: RestoreFacts, restore: Restore, step: Step | None, env: Env) -> RestoreFacts:
-    namespace, chosen = restore.metadata.namespace, application.selector(restore)
+    namespace = restore.metadata.namespace
+    chosen = application.selector(restore)
     if chosen is None or step not in (Step.CHECK, Step.STOP_APPLICATION, Step.START_APPLICATION):
         return known
     try:
@@ -200,7 +202,8 @@ def _not_in_place(context: BackupContext, *, safety: bool) -> Verdict | None:
     A replica cluster holds its source's data. A cluster without a store cannot take the safety backup that must precede
     the replacement.
     """
-    cluster, replica = context.cluster, context.defaults.replica if context.defaults is not None else None
+    cluster = context.cluster
+    replica = context.defaults.replica if context.defaults is not None else None
     if replica is not None and replica.enabled:
         message = (
             f"DatabaseCluster {context.name} is a replica cluster and gets its data from {replica.source}: "
@@ -236,7 +239,8 @@ def _target(restore: Restore, context: BackupContext) -> TargetFacts | None:
     if restore.metadata.labels.get(BOOTSTRAP_OF) == context.cluster.metadata.uid and is_searching(context.cluster):
         return None  # the cluster has no Lease or volume yet, and becomes the target once the backup is checked
     awaited = (awaited_restore(context.cluster) or ("", ""))[1]
-    metadata, status = context.cluster.metadata, context.cluster.status
+    metadata = context.cluster.metadata
+    status = context.cluster.status
     available = any(
         c.type == "Available"
         and (c.status == "True" or (c.reason == AWAITING_DATA and awaited == restore.metadata.uid))

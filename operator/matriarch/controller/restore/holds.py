@@ -16,7 +16,8 @@ async def check_restore_hold(view: ClusterView, env: Env) -> str:
     While a new cluster waits for a Restore to fill its first volume, this also sets the view's deletion policy to
     `Delete`. The volumes have never held live data, so they are deleted with the resource.
     """
-    desired, lease = view.facts.desired, view.lease
+    desired = view.facts.desired
+    lease = view.lease
     if lease is not None and lease.state.suspended:
         return await _suspension(view, env)
     b = view.blueprint

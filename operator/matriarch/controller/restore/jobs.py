@@ -59,7 +59,8 @@ class RestoreJobs:
 
     def check(self, *, physical: bool) -> JobTemplate:
         """Return the read-only Job that checks that the backup exists and can reach the recovery target."""
-        restore, source = self.restore, self.source
+        restore = self.restore
+        source = self.source
         if physical:
             task = VerifyTask(
                 backup=source.backup,
@@ -80,7 +81,9 @@ class RestoreJobs:
 
     def load(self) -> JobTemplate:
         """Return the Job that loads a logical backup."""
-        spec, status, source = self.restore.spec, self.restore.status, self.source
+        spec = self.restore.spec
+        status = self.restore.status
+        source = self.source
         task = RestoreTask(
             backup=status.backup_name or source.backup,
             mode="new" if spec.in_place is None else "in-place",
@@ -97,7 +100,9 @@ class RestoreJobs:
 
         It requests the same resources as that instance, so that the volume is provisioned on a node that fits both.
         """
-        restore, context, source = self.restore, self.context, self.source
+        restore = self.restore
+        context = self.context
+        source = self.source
         if context.cluster is None:
             raise Refused(f"DatabaseCluster {context.name} no longer exists.", reason="TargetDeleted")
         lease = await self.env.kube.get("Lease", context.namespace, context.name)
@@ -113,7 +118,8 @@ class RestoreJobs:
             replaced=identity(context) if restore.spec.in_place is not None else None,
             written=source_wal_of(restore),
         )
-        template, asked = self.template(task), context.cluster.spec.resources
+        template = self.template(task)
+        asked = context.cluster.spec.resources
         limit = (asked.limits or {}).get("memory") if asked is not None else None
         wanted = (asked.requests if asked is not None else None) or {}
         requests = {key: str(wanted.get(key, least)) for key, least in (("cpu", "100m"), ("memory", "256Mi"))}

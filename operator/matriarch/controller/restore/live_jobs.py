@@ -32,8 +32,13 @@ LISTED_BY_DEFAULT = timedelta(hours=1)
 
 
 async def create(jobs: RestoreJobs) -> None:
-    env, found, restore, context, source = jobs.env, jobs.found, jobs.restore, jobs.context, jobs.source
-    spec, options = restore.spec, restore.spec.tables or restore.spec.undo
+    env = jobs.env
+    found = jobs.found
+    restore = jobs.restore
+    context = jobs.context
+    source = jobs.source
+    spec = restore.spec
+    options = restore.spec.tables or restore.spec.undo
     assert options is not None
     assert context.cluster is not None
     task = _undo_task(restore, spec.undo, context) if spec.undo else await _tables_task(env, restore, context, source)
@@ -47,7 +52,8 @@ async def create(jobs: RestoreJobs) -> None:
         tls=credentials.secret_of(found, context.name),
         node_selector={**job_selector(context.cluster), **template.node_selector},
     )
-    size, storage = max(source.size, (restore.status.checked or CheckedBackup()).size_bytes or 0), options.storage
+    size = max(source.size, (restore.status.checked or CheckedBackup()).size_bytes or 0)
+    storage = options.storage
     # The data may have grown since the backup, up to the size of the cluster's volume.
     volume_bytes = int(quantity(context.cluster.spec.storage.size))
     limit = max(size * (PHYSICAL_ROOM if source.physical else LOGICAL_ROOM), volume_bytes) + WAL
@@ -70,7 +76,8 @@ def _with_temporary_server(template: JobTemplate, volume: DrillVolume) -> Object
 
 
 async def _tables_task(env: Env, restore: Restore, context: BackupContext, source: RestoreSourceState) -> TablesTask:
-    tables, status = restore.spec.tables, restore.status
+    tables = restore.spec.tables
+    status = restore.status
     assert tables is not None
     assert context.cluster is not None
     assert context.defaults is not None

@@ -107,7 +107,8 @@ def _set_version(spec: dict[str, Any], version: str) -> None:
 
 
 def _check_volume_size(spec: dict[str, Any], checked: CheckedBackup) -> None:
-    size, files = str(spec["storage"]["size"]), checked.size_bytes or 0
+    size = str(spec["storage"]["size"])
+    files = checked.size_bytes or 0
     if quantity(size) < files:
         raise Refused(
             f"The backup's files take {-(-files // 1024**2)} MiB and do not fit on volumes of "

@@ -76,7 +76,8 @@ async def read_hold(env: Env, namespace: str, cluster: str) -> HoldFacts | None:
         state = lease_codec.from_manifest(found).state
     except ValueError:
         return HoldFacts(restore=None, lifted=False, volume=False)
-    filling, others = state.filling, [v.instance for v in state.voters]
+    filling = state.filling
+    others = [v.instance for v in state.voters]
     instance = state.bootstrap if filling is not None or state.holder is None else state.holder.instance
     volume = await _has_volume(env, namespace, instance)
     lost = filling is not None and filling.done and state.epoch > 0 and not volume
@@ -181,10 +182,8 @@ def _agent_credentials(answer: Mapping[str, Any]) -> ClientAccess:
 
 async def _ask(env: Env, context: BackupContext, pod: Object) -> Mapping[str, Any] | None:
     authority = await env.kube.get("Secret", context.namespace, names.authority(context.name))
-    credentials, ip = (
-        agent_credentials(context.namespace, context.name, authority),
-        status_of(pod).get("podIP"),
-    )
+    credentials = agent_credentials(context.namespace, context.name, authority)
+    ip = status_of(pod).get("podIP")
     if credentials is None or not ip:
         return None
     try:

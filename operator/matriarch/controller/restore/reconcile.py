@@ -94,7 +94,8 @@ async def _advance(
         facts = replace(facts, unsettled=unsettled)
     if step is Step.VERIFY and source.shipped and job_status.job is None:
         shipped_until, unsettled = await litestream_restore.ask_source(env, restore, source)
-        facts, source = replace(facts, unsettled=unsettled), replace(source, shipped_until=shipped_until)
+        facts = replace(facts, unsettled=unsettled)
+        source = replace(source, shipped_until=shipped_until)
     plan = plan_restore(replace(facts, operations=operations))
     # With a recovery target or another copy of the store, a failure need not be the Backup's.
     if (
@@ -146,7 +147,8 @@ async def _advance(
 
 async def _end_job(env: Env, restore: Object) -> None:
     """Delete the Job of a failed Restore if it is still running."""
-    metadata, status = restore["metadata"], restore.get("status") or {}
+    metadata = restore["metadata"]
+    status = restore.get("status") or {}
     if status.get("phase") != Phase.FAILED or not status.get("job"):
         return
     job_status = await read_job(env, metadata["namespace"], status["job"], metadata["uid"], env.now())
@@ -176,7 +178,10 @@ def _recovers(mode: Mode, source: RestoreSourceState) -> bool:
 
 
 async def _act(jobs: RestoreJobs, mode: Mode, plan: RestorePlan) -> None:
-    env, restore, context, source = jobs.env, jobs.restore, jobs.context, jobs.source
+    env = jobs.env
+    restore = jobs.restore
+    context = jobs.context
+    source = jobs.source
     namespace = context.namespace
     # A parent creates its members itself, and a cluster with `bootstrap.fromStore` exists already.
     if plan.create_cluster and not restore.metadata.labels.keys() & {PARENT_LABEL, BOOTSTRAP_OF}:

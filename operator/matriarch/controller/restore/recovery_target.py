@@ -40,7 +40,8 @@ async def _ask(env: Env, restore: Restore, source: RestoreSourceState) -> Source
     Return None if the recovery must rely on the archive as it is, for example because the source is deleted, archives
     to another location, or does not archive.
     """
-    wanted, now = restore.spec.recovery_target, env.now()
+    wanted = restore.spec.recovery_target
+    now = env.now()
     if wanted is None or wanted.to == "immediate" or source.cluster is None or source.place is None:
         return None
     moment = datetime.fromisoformat(wanted.time) if wanted.time is not None else None

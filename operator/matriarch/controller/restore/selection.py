@@ -14,7 +14,8 @@ from matriarch.resources.members import PARENT_LABEL
 
 
 async def refusal(restore: Restore, context: BackupContext, source: RestoreSourceState, env: Env) -> Verdict | None:
-    spec, cluster = restore.spec, context.cluster
+    spec = restore.spec
+    cluster = context.cluster
     if not spec.is_live and spec.database is None:
         return None
     is_member = cluster is not None and PARENT_LABEL in cluster.metadata.labels

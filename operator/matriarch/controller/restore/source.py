@@ -67,7 +67,8 @@ class RestoreSourceState:
 
 async def source_of(restore: Restore, env: Env) -> RestoreSourceState:
     """Read the source of a Restore."""
-    namespace, asked = restore.metadata.namespace, restore.spec.source
+    namespace = restore.metadata.namespace
+    asked = restore.spec.source
     if asked.backup is not None:
         return await _from_backup(restore, asked.backup.name, env)
     if asked.schedule is not None:
@@ -113,7 +114,9 @@ async def _from_schedule(restore: Restore, name: str, env: Env) -> RestoreSource
     the store's manifests and WAL can locate a transaction or a restore point, and the store keeps backups longer than
     their Backup resources exist.
     """
-    namespace, wanted, begun = restore.metadata.namespace, restore.spec.recovery_target, begun_physical(restore)
+    namespace = restore.metadata.namespace
+    wanted = restore.spec.recovery_target
+    begun = begun_physical(restore)
     found = [b for b in await env.kube.list("Backup", namespace, {SCHEDULE_LABEL: name}) if _is_candidate(b)]
     chosen = restore.status.backup_name
     if known := [b for b in found if chosen is not None and b["status"].get("backupName") == chosen]:
@@ -174,10 +177,12 @@ def _replaced_since(backup: Object, cluster: DatabaseCluster | None) -> Verdict 
     After a physical in-place Restore, the Backup's WAL leads to the state that was abandoned. If the cluster no longer
     exists, that state is the newest available and is accepted.
     """
-    name, was = backup["metadata"]["name"], backup["status"].get("systemIdentifier")
+    name = backup["metadata"]["name"]
+    was = backup["status"].get("systemIdentifier")
     if cluster is None or None in (was, cluster.status.system_identifier) or was == cluster.status.system_identifier:
         return None
-    made, ended = parse_time(cluster.metadata.creation_timestamp), parse_time(backup["status"].get("finishedAt"))
+    made = parse_time(cluster.metadata.creation_timestamp)
+    ended = parse_time(backup["status"].get("finishedAt"))
     if made is not None and ended is not None and ended < made:
         return None  # the cluster was recreated, so this is the newest backup of the lost data
     message = (
@@ -262,7 +267,8 @@ async def _from_backup(restore: Restore, name: str, env: Env) -> RestoreSourceSt
         )
         return RestoreSourceState(verdict=Verdict.working("MissingBackup", message))
     backup = Backup.model_validate(found)
-    status, place = backup.status, location_of(backup)
+    status = backup.status
+    place = location_of(backup)
     if status.phase == Phase.FAILED:
         message = f"Backup {name} failed and cannot be restored. Create a new Restore with another source."
         return RestoreSourceState(verdict=Verdict.stalled("BackupFailed", message))
@@ -270,7 +276,8 @@ async def _from_backup(restore: Restore, name: str, env: Env) -> RestoreSourceSt
         message = f"Backup {name} is not complete yet."
         return RestoreSourceState(verdict=Verdict.working("BackupNotComplete", message))
     cluster = await env.kube.get("DatabaseCluster", namespace, backup.spec.cluster)
-    physical, source = _is_physical(found), DatabaseCluster.model_validate(cluster) if cluster is not None else None
+    physical = _is_physical(found)
+    source = DatabaseCluster.model_validate(cluster) if cluster is not None else None
     state = RestoreSourceState(
         verdict=_unfit(restore, found, source, physical=physical),
         physical=physical,
@@ -298,7 +305,8 @@ async def _from_backup(restore: Restore, name: str, env: Env) -> RestoreSourceSt
 
 def _unfit(restore: Restore, backup: Object, cluster: DatabaseCluster | None, *, physical: bool) -> Verdict | None:
     """Return why a complete Backup cannot serve this Restore, or None if it can."""
-    name, wanted = backup["metadata"]["name"], restore.spec.recovery_target
+    name = backup["metadata"]["name"]
+    wanted = restore.spec.recovery_target
     if not physical:
         if wanted is None:
             return None
@@ -312,8 +320,10 @@ def _unfit(restore: Restore, backup: Object, cluster: DatabaseCluster | None, *,
 
 def archive_elsewhere(restore: Restore, backup: Object, cluster: DatabaseCluster | None) -> Verdict | None:
     """Refuse `to: latest` from a Backup whose store does not get the cluster's WAL."""
-    name, wanted = backup["metadata"]["name"], restore.spec.recovery_target
-    place, archive = location_of(Backup.model_validate(backup)), _archive(cluster)
+    name = backup["metadata"]["name"]
+    wanted = restore.spec.recovery_target
+    place = location_of(Backup.model_validate(backup))
+    archive = _archive(cluster)
     to_latest = wanted is not None and wanted.to == "latest"  # other targets may predate the archive's move
     if to_latest and place is not None and archive is not None and _differ(archive, place):
         message = (

@@ -70,7 +70,8 @@ def plan_secret(
 
     Raises Refused if the Secret belongs to someone else, and Unavailable while the user's password is missing.
     """
-    name, settings = secret_name(role, cluster), role.spec.password or Password()
+    name = secret_name(role, cluster)
+    settings = role.spec.password or Password()
     found = existing[name]
     if found is not None and not belongs_to(found, role, cluster):
         message = f"Secret {name} was not created for this role. Delete it, or rename the DatabaseRole."
@@ -94,7 +95,8 @@ def plan_secret(
             state = replace(state, changed_at=now)
         password = given
     elif state is None or before is None or state.username != before.username:
-        state, password = state or PasswordState(role.spec.name, now, request=policy.request), pki.new_password()
+        state = state or PasswordState(role.spec.name, now, request=policy.request)
+        password = pki.new_password()
     data = secrets.credential_data(
         cluster.name,
         cluster.namespace,
@@ -120,7 +122,8 @@ async def write_secret(env: Env, role: DatabaseRole, cluster: Cluster, plan: Sec
         metadata = {"name": plan.name, "namespace": cluster.namespace, "labels": labels, "annotations": annotations}
         await env.kube.create({"kind": "Secret", "type": "Opaque", "metadata": metadata, "data": plan.data})
         return
-    present, metadata = plan.found.get("data") or {}, plan.found["metadata"]
+    present = plan.found.get("data") or {}
+    metadata = plan.found["metadata"]
     data: dict[str, str | None] = {key: value for key, value in plan.data.items() if present.get(key) != value}
     data |= {key: None for key in present if key.startswith("pooler") and key not in plan.data}
     if data or not annotations.items() <= (metadata.get("annotations") or {}).items():
@@ -130,7 +133,8 @@ async def write_secret(env: Env, role: DatabaseRole, cluster: Cluster, plan: Sec
 
 def _stored_state(secret: Object, role: str) -> PasswordState:
     """Read the state from the Secret. Without a record of this user name, the password is as old as the Secret."""
-    metadata, username = secret["metadata"], login_of(role, pki.text(secret, "username"))
+    metadata = secret["metadata"]
+    username = login_of(role, pki.text(secret, "username"))
     try:
         stored = json.loads(metadata["annotations"][STATE])
         recorded, changed_at, previous, request = (stored[key] for key in _STATE_KEYS)

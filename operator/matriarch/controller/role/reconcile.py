@@ -89,7 +89,9 @@ async def reconcile_cluster_roles(key: Key, env: Env) -> float | None:
             obstacle = Verdict.working("ClusterUnavailable", f"Waiting: {error}.")
     if obstacle is not None:
         for view in views:
-            view.verdict, view.desired, view.secret = view.verdict or obstacle, None, None
+            view.verdict = view.verdict or obstacle
+            view.desired = None
+            view.secret = None
     views = [view for view in views if not _is_released(view)]
     await _for_each(views, lambda view: report(env, view, now))
     return min((_next_poll(view, now) for view in views), default=IDLE_POLL)
@@ -189,7 +191,8 @@ def _is_released(view: RoleView) -> bool:
 
 
 def _next_poll(view: RoleView, now: datetime) -> float:
-    verdict, plan = view.verdict or view.outcome.failure, view.secret
+    verdict = view.verdict or view.outcome.failure
+    plan = view.secret
     if verdict is not None and verdict.reason in _SHORT_WAITS:
         return WAITING_POLL
     if verdict is None and plan is not None and plan.state.previous is not None:

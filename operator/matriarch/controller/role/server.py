@@ -184,7 +184,8 @@ async def _execute(connection: Connection, sql: str) -> Verdict | None:
     try:
         await connection.execute(sql)
     except asyncpg.PostgresError as error:
-        state, cause = error.sqlstate or "", error.args[0]
+        state = error.sqlstate or ""
+        cause = error.args[0]
         if state.startswith(_CONNECTION_LOST):
             raise
         if state.startswith(_CONTENTION):

@@ -31,7 +31,8 @@ class Cluster:
 
 
 def read_cluster(resource: Object) -> Cluster:
-    metadata, spec = resource["metadata"], resource["spec"]
+    metadata = resource["metadata"]
+    spec = resource["spec"]
     bootstrap = spec.get("bootstrap") or {}
     return Cluster(
         metadata["name"],
@@ -48,7 +49,8 @@ def cluster_obstacle(name: str, resource: Object | None) -> Verdict | None:
     """Return why no role can be applied to this cluster now, or None."""
     if resource is None or resource["metadata"].get("deletionTimestamp"):
         return Verdict.working("ClusterMissing", f"Waiting for the DatabaseCluster {name}.")
-    spec, conditions = resource["spec"], status_of(resource).get("conditions") or ()
+    spec = resource["spec"]
+    conditions = status_of(resource).get("conditions") or ()
     if spec.get("engine") == "sqlite":
         return Verdict.stalled("NotSupported", f"{name} is a SQLite database, which has no roles.")
     for owner in resource["metadata"].get("ownerReferences") or ():
@@ -94,10 +96,12 @@ def desired_role(role: DatabaseRole, cluster: Cluster, credentials: Credentials 
         "BYPASSRLS": True if spec.preset == "backup" else spec.bypass_row_security,
         "SUPERUSER": False,
     }
-    limit, groups = spec.connection_limit, spec.member_of
+    limit = spec.connection_limit
+    groups = spec.member_of
     if spec.name != cluster.owner:  # A resource that only rotates the owner's password must take nothing from it.
         attributes = {word: word in ("LOGIN", "INHERIT") if on is None else on for word, on in attributes.items()}
-        limit, groups = -1 if limit is None else limit, groups or []
+        limit = -1 if limit is None else limit
+        groups = groups or []
     grants = [
         Grant(grant.schema_name or "public", frozenset(grant.privileges), tuple(grant.tables) if grant.tables else None)
         for grant in spec.grants or ()

@@ -34,7 +34,8 @@ class RoleView:
 
 async def report(env: Env, view: RoleView, now: datetime) -> None:
     """Write the status if it has changed, and record Events for drift, rotations and refusals."""
-    metadata, previous = view.role.metadata, status_of(view.resource)
+    metadata = view.role.metadata
+    previous = status_of(view.resource)
     verdict = view.verdict or _verdict(view.outcome)
     was_applied = view.role.status.applied_generation == metadata.generation
     if verdict.reason in _PAUSES and was_applied and previous.get("phase") == Readiness.READY:
@@ -86,7 +87,8 @@ def _applied_fields(view: RoleView, verdict: Verdict) -> Object:
 
 
 def _password(plan: SecretPlan) -> Object:
-    state, policy = plan.state, plan.policy
+    state = plan.state
+    policy = plan.policy
     fields = {
         "username": state.username,
         "changedAt": rfc3339(state.changed_at),

@@ -160,7 +160,8 @@ def changed_at(schedule: BackupSchedule, now: datetime) -> datetime | None:
 
 def drill_changed_at(schedule: BackupSchedule, now: datetime) -> datetime | None:
     """Return since when the current drill cron expression has applied, or None if it has not been recorded yet."""
-    status, drill = schedule.status.drill, schedule.spec.drill
+    status = schedule.status.drill
+    drill = schedule.spec.drill
     if status is None or drill is None:
         return None
     return _since(timing(schedule, drill.cron), status.timing, status.since, now)
@@ -194,7 +195,8 @@ def kept_days(spec: BackupScheduleSpec, now: datetime, *, least_count: int = 0) 
     This is the span of the retention rules plus the span of one chain, because a full backup stays as long as its last
     incremental backup.
     """
-    rules, zone = defaults.retention(spec), spec.time_zone or "UTC"
+    rules = defaults.retention(spec)
+    zone = spec.time_zone or "UTC"
     increments = 0 if spec.incremental is None else spec.incremental.max_increments or MAX_INCREMENTS
     try:
         by_count, chain = (days_of(n, spec.cron, zone, now) for n in (max(rules.count or 0, least_count), increments))

@@ -81,7 +81,9 @@ def _facts(
     job_status: JobStatus,
     resumed: datetime | None,
 ) -> DrillFacts:
-    spec, status, last = schedule.spec, schedule.status.drill, schedule.status.last_drill
+    spec = schedule.spec
+    status = schedule.status.drill
+    last = schedule.status.last_drill
     fires, refusal = cron.read(spec.drill.cron, spec.time_zone, context.now) if spec.drill else (NEVER, None)
     active = status.active if status else None
     return DrillFacts(
@@ -156,7 +158,8 @@ async def execute_drill_plan(
     env: Env, found: Object, schedule: BackupSchedule, context: BackupContext, seen: DrillState
 ) -> None:
     """Create the drill's Job, and record Events for its start and end. Call this after the status is written."""
-    plan, active = seen.plan, schedule.status.drill.active if schedule.status.drill else None
+    plan = seen.plan
+    active = schedule.status.drill.active if schedule.status.drill else None
     await clean_up(env, seen.job)
     if plan.begin is not None:
         message = f"A drill of Backup {plan.begin.backup} has started."

@@ -47,7 +47,8 @@ def drill_templates(
     owner: Object,
 ) -> tuple[JobTemplate, DrillJobTemplate]:
     """Return the templates for the drill's Job. Raises Refused if the queries make the payload too large."""
-    drill, parsed = schedule.spec.drill or _DRILL, Backup.model_validate(backup)
+    drill = schedule.spec.drill or _DRILL
+    parsed = Backup.model_validate(backup)
     timeout = drill.timeout_seconds or TIMEOUT
     task = _task(drill, context, parsed, place, timeout)
     if parsed.spec.method == "physical":
@@ -123,7 +124,8 @@ def archive_behind(context: BackupContext, backup: Object) -> int | None:
 def temporary_copy(
     backup: Backup, storage: DrillStorage | None, resources: DrillResources | None, timeout: int
 ) -> DrillJobTemplate:
-    given, volume = resources or DrillResources(), drill_volume(storage, backup)
+    given = resources or DrillResources()
+    volume = drill_volume(storage, backup)
     return DrillJobTemplate(timeout=timeout, volume=volume, requests=given.requests or {}, limits=given.limits or {})
 
 

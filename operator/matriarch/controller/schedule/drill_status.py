@@ -149,7 +149,8 @@ def latest(status: Mapping[str, Any], *, asked: bool) -> Mapping[str, Any] | Non
 
 def drill_gauges(status: Mapping[str, Any], *, asked: bool, overdue: bool) -> dict[str, float]:
     """Return the drill gauges of one schedule by metric name. Unknown values are omitted."""
-    last, drills = latest(status, asked=asked), status.get("drills") or ()
+    last = latest(status, asked=asked)
+    drills = status.get("drills") or ()
     found: dict[str, float] = {}
     if last is not None or overdue or (status.get("drill") or {}).get("nextRun"):
         found["matriarch_drill_overdue"] = float(overdue)

@@ -143,7 +143,8 @@ async def _prune_and_create(env: Env, found: Object, schedule: BackupSchedule, p
 
 
 def _publish_gauges(schedule: BackupSchedule, plan: SchedulePlan, drills: Mapping[str, Any], *, overdue: bool) -> None:
-    namespace, name = schedule.metadata.namespace, schedule.metadata.name
+    namespace = schedule.metadata.namespace
+    name = schedule.metadata.name
     METRICS.forget_schedule(namespace, name)  # the schedule may have pointed at another cluster
     METRICS.schedules[namespace, schedule.spec.cluster, name] = {
         **drill_status.drill_gauges(drills, asked=schedule.spec.drill is not None, overdue=overdue),
@@ -164,7 +165,8 @@ async def _share_with_members(found: Object, schedule: BackupSchedule, context: 
 
 
 def _facts(found: Object, schedule: BackupSchedule, context: BackupContext, retention: RetentionState) -> ScheduleFacts:
-    spec, status = schedule.spec, schedule.status
+    spec = schedule.spec
+    status = schedule.status
     fires, refusal = cron.read(spec.cron, spec.time_zone, context.now)
     if context.is_sqlite and (unsupported := unsupported_option(spec.method, spec.format)) is not None:
         refusal = refusal or unsupported.message
@@ -236,7 +238,8 @@ def _is_of(backup: Object, schedule: str) -> bool:
 
 
 def _run(backup: Object) -> Run:
-    metadata, status = backup["metadata"], status_of(backup)
+    metadata = backup["metadata"]
+    status = status_of(backup)
     defect = backup_defect(backup)  # kept in the store, and never counted as a success
     return Run(
         name=metadata["name"],
@@ -266,8 +269,10 @@ def _scheduled(backup: Object) -> datetime:
 async def _create(env: Env, owner: Object, schedule: BackupSchedule, scheduled: datetime) -> None:
     """Create the Backup for one scheduled time. It has no owner reference, so it outlives a deleted schedule."""
     fields = {"cluster", "method", "format", "jobs", "store", "target", "max_rate", "incremental"}
-    spec, own = schedule.spec.model_dump(by_alias=True, exclude_none=True, include=fields), schedule.metadata
-    name, annotations = run_name(own.name, scheduled), {SCHEDULED_FOR: rfc3339(scheduled)}
+    spec = schedule.spec.model_dump(by_alias=True, exclude_none=True, include=fields)
+    own = schedule.metadata
+    name = run_name(own.name, scheduled)
+    annotations = {SCHEDULED_FOR: rfc3339(scheduled)}
     if await create_if_absent(env, backup_resource(own.namespace, name, spec, annotations, own.name)):
         await env.recorder.record(owner, "BackupCreated", f"Created Backup {name}.", kind="Normal")
 

@@ -59,7 +59,8 @@ async def read_retention_state(
         status.pop("frozen", None)
     name = _job_name(schedule, remembered.after)
     job_status = await read_job(env, schedule.metadata.namespace, name, schedule.metadata.uid, context.now)
-    job, report = job_status.outcome("retention run", context.now), job_status.report
+    job = job_status.outcome("retention run", context.now)
+    report = job_status.report
     run = RetentionRun(after=remembered.after, state="done", deleted=report.deleted if report else ())
     if job.state is not WaitState.RUNNING:
         status.setdefault("finishedAt", rfc3339(context.now))
@@ -71,12 +72,14 @@ async def read_retention_state(
             return RetentionState(job=job_status, outdated=True)  # treated as never started, so a new Job follows
         place = _place_after(run.after, context)
         missing = await store.missing_prerequisite(env.kube, context.namespace, place) if place else ""
-        run, frozen = RetentionRun(after=run.after, state="active"), missing or job.message
+        run = RetentionRun(after=run.after, state="active")
+        frozen = missing or job.message
     elif job.state is WaitState.SUCCEEDED and report is not None:
         status |= without_none({"deleted": len(run.deleted), "kept": report.backups}) | _announced(report)
         frozen = "; ".join(report.warnings)
     else:
-        run, frozen = replace(run, state="failed"), job.message
+        run = replace(run, state="failed")
+        frozen = job.message
     return RetentionState(run, without_none(status | {"frozen": frozen[:1024] or None}), job_status)
 
 
@@ -115,7 +118,8 @@ async def start(
         return ""
     if context.choosing:
         return f"Waiting for Restore {context.choosing} to check its backup, because it may choose any of them."
-    rules, name = _rules(schedule, context, place, drill_hold), _job_name(schedule, after)
+    rules = _rules(schedule, context, place, drill_hold)
+    name = _job_name(schedule, after)
     try:
         await create_job(env, job_template(env, context, place, rules, name=name, owner=owner))
     except REFUSALS as e:

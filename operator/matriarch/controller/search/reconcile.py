@@ -49,7 +49,8 @@ async def reconcile_search_index(key: Key, env: Env) -> float | None:
     if found is None or ("deletionTimestamp" in found["metadata"] and not has_finalizer(found, FINALIZER)):
         forget(METRICS.search_indexes, key.namespace, key.name)
         return None
-    index, observed = SearchIndex.model_validate(found), Observed()
+    index = SearchIndex.model_validate(found)
+    observed = Observed()
     cluster = await env.kube.get("DatabaseCluster", key.namespace, index.spec.cluster)
     if cluster is not None and "deletionTimestamp" in cluster["metadata"]:
         cluster = None
@@ -116,8 +117,10 @@ async def _apply(env: Env, index: SearchIndex, stored: Object | None, observed: 
         slot = await read_slot(connection, source.slot)
         if slot and (slot.is_lost or slot.retained_bytes > quantity(index.spec.max_retained_wal or DEFAULT_WAL_CAP)):
             await drop_slot(connection, source.slot)
-            observed.dropped, slot = slot, None
-        observed.slot_name, observed.slot = source.slot, slot
+            observed.dropped = slot
+            slot = None
+        observed.slot_name = source.slot
+        observed.slot = slot
         revision = await _revision(env, index, source)
         try:
             await publication.install(connection, source, revision)

@@ -37,9 +37,11 @@ class Observed:
 
 
 async def report(env: Env, found: Object, observed: Observed) -> Verdict:
-    index, previous = SearchIndex.model_validate(found), status_of(found)
+    index = SearchIndex.model_validate(found)
+    previous = status_of(found)
     now = env.now().replace(microsecond=0)
-    verdict, status = _verdict(index, observed), next_status(found, observed, now)
+    verdict = _verdict(index, observed)
+    status = next_status(found, observed, now)
     place = index.metadata.namespace, index.spec.cluster, index.metadata.name
     METRICS.search_indexes[place] = search_gauges(status, verdict.reason, observed.slot, now)
     if status != previous:
@@ -55,7 +57,9 @@ async def report(env: Env, found: Object, observed: Observed) -> Verdict:
 def next_status(found: Object, observed: Observed, now: datetime) -> Object:
     """Return the whole status. Pure."""
     index = SearchIndex.model_validate(found)
-    verdict, worker, slot = _verdict(index, observed), observed.report, observed.slot
+    verdict = _verdict(index, observed)
+    worker = observed.report
+    slot = observed.slot
     if worker.lag_seconds is not None and verdict.reason == STREAMING:
         since = rfc3339(now - timedelta(seconds=worker.lag_seconds)) if worker.lag_seconds else None
     else:
@@ -117,9 +121,11 @@ def _was_ready(index: SearchIndex) -> bool:
 def _warnings(index: SearchIndex, observed: Observed, verdict: Verdict, rejected: int) -> list[Condition]:
     found = []
     if observed.dropped:
-        reason, cause = "WalCapExceeded", f"it retained {observed.dropped.retained_bytes // MIB} MiB (maxRetainedWal)"
+        reason = "WalCapExceeded"
+        cause = f"it retained {observed.dropped.retained_bytes // MIB} MiB (maxRetainedWal)"
         if observed.dropped.is_lost:
-            reason, cause = "SlotInvalidated", "PostgreSQL invalidated it at the cluster's own limit for slots"
+            reason = "SlotInvalidated"
+            cause = "PostgreSQL invalidated it at the cluster's own limit for slots"
         message = f"The slot was dropped because {cause}. The index is outdated until a new copy has finished."
         found.append(Condition("SlotDropped", "True", reason, message))
     elif verdict.reason != STREAMING:

@@ -26,14 +26,17 @@ RENEW_AFTER = timedelta(days=365)  # of a certificate's two years
 
 async def apply(env: Env, index: SearchIndex, cluster: DatabaseCluster, source: Source) -> None:
     """Write the worker's Secret and Deployment if they differ. Raises Refused or Unavailable."""
-    namespace, name, target = index.metadata.namespace, search.name(index.metadata.name), index.spec.target
+    namespace = index.metadata.namespace
+    name = search.name(index.metadata.name)
+    target = index.spec.target
     await _check_secrets(env, namespace, target)
     existing = {kind: await env.kube.get(kind, namespace, name) for kind in ("Secret", "Deployment")}
     for kind, found in existing.items():
         if found is not None and not _is_own(found, index):
             raise Refused(f"{kind} {name} already exists. Give this SearchIndex another name.", reason="NameTaken")
     definition = target.model_dump(include={"mappings", "settings"}, exclude_none=True)
-    host, images = names.write_host(cluster.name, namespace), env.settings.postgres_images
+    host = names.write_host(cluster.name, namespace)
+    images = env.settings.postgres_images
     config = json.dumps(to_document(Config(source, host, target.url, target.index, definition)), sort_keys=True)
     authority = await env.kube.get("Secret", namespace, names.authority(cluster.name))
     signer = pki.pair_in(authority)
@@ -53,7 +56,8 @@ async def apply(env: Env, index: SearchIndex, cluster: DatabaseCluster, source: 
 
 async def refuse_protected_secrets(env: Env, index: SearchIndex) -> None:
     """Raise Refused if the target names a protected Secret, and delete the worker, which may have it mounted."""
-    namespace, target = index.metadata.namespace, index.spec.target
+    namespace = index.metadata.namespace
+    target = index.spec.target
     guard = SecretGuard(env.kube, namespace)
     try:
         if target.credentials:
@@ -86,10 +90,12 @@ async def request_deletion(env: Env, index: SearchIndex) -> bool:
 
 async def read_report(env: Env, index: SearchIndex) -> Report:
     """Return the report of the current Pod, or a report that explains why there is none."""
-    name, deployment = index.metadata.name, await _deployment(env, index)
+    name = index.metadata.name
+    deployment = await _deployment(env, index)
     template = deployment["spec"]["template"]["metadata"] if deployment else None
     for pod in await env.kube.list("Pod", index.metadata.namespace, {search.SEARCH_OF: name}):
-        metadata, address = pod["metadata"], status_of(pod).get("podIP")
+        metadata = pod["metadata"]
+        address = status_of(pod).get("podIP")
         if (
             address
             and "deletionTimestamp" not in metadata
@@ -125,7 +131,8 @@ async def _check_secrets(env: Env, namespace: str, target: SearchTarget) -> None
             message = f"Waiting for Secret {name} with the keys username and password, or apiKey."
             raise Unavailable(message, reason="SecretMissing")
     if target.ca:
-        secret, key = await env.kube.get("Secret", namespace, target.ca.secret_name), target.ca.key or "ca.crt"
+        secret = await env.kube.get("Secret", namespace, target.ca.secret_name)
+        key = target.ca.key or "ca.crt"
         if not pki.fingerprints(pki.text(secret, key)):
             message = f"Waiting for Secret {target.ca.secret_name} with PEM certificates in the key {key}."
             raise Unavailable(message, reason="SecretMissing")

@@ -53,10 +53,12 @@ async def gather(resource: Object, env: Env) -> SqliteView:
     b = Blueprint(cluster, fill(cluster.name, cluster.spec), image(env, cluster))
     instance = sqlite.claim_name(b.name)
     existing, taken = await _read_objects(b, env)
-    claim_object, pod_object = existing.get(Ref("PersistentVolumeClaim", instance)), existing.get(Ref("Pod", instance))
+    claim_object = existing.get(Ref("PersistentVolumeClaim", instance))
+    pod_object = existing.get(Ref("Pod", instance))
     claim = cluster_facts.claim(claim_object) if claim_object is not None else None
     pod = cluster_facts.pod(pod_object, container=sqlite_objects.CONTAINER) if pod_object is not None else None
-    refused, restore = refusals(cluster), await _creating_restore(b, env)
+    refused = refusals(cluster)
+    restore = await _creating_restore(b, env)
     if claim is not None and claim.version and not claim.terminating:
         refused.append(f"spec.engine: PVC {instance} holds PostgreSQL's data; give the SQLite cluster another name")
     annotations = (claim_object["metadata"].get("annotations") or {}) if claim_object is not None else {}

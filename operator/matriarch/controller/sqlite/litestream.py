@@ -48,7 +48,8 @@ async def gather_shipping(
     env: Env, b: Blueprint, identifier: str, report: Report | None, *, awaits_restore: bool
 ) -> ShippingView | None:
     """Return the view, or None if shipping is not enabled."""
-    place, settings = shipping_location(b.cluster, identifier), b.cluster.spec.backup
+    place = shipping_location(b.cluster, identifier)
+    settings = b.cluster.spec.backup
     if place is None or settings is None or settings.shipping is None:
         return None
     needs = await store.needs(env.kube, b.namespace, place)

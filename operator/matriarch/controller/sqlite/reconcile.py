@@ -42,7 +42,8 @@ async def reconcile_sqlite(resource: Object, env: Env) -> float:
 
 
 async def _carry_out(plan: SqlitePlan, view: SqliteView, env: Env) -> float:
-    verdict, interval = plan.verdict, view.blueprint.defaults.health_interval_milliseconds / 1000
+    verdict = plan.verdict
+    interval = view.blueprint.defaults.health_interval_milliseconds / 1000
     try:
         if plan.manage:
             unpatched = await sync_metadata(view.blueprint.cluster, view.existing, env)
@@ -61,7 +62,8 @@ async def _carry_out(plan: SqlitePlan, view: SqliteView, env: Env) -> float:
 
 async def _execute(plan: SqlitePlan, view: SqliteView, env: Env) -> Verdict:
     """Execute the plan. Return its verdict, or another one if the volume cannot grow."""
-    b, facts = view.blueprint, view.facts
+    b = view.blueprint
+    facts = view.facts
     if plan.create_claim:
         claim = await env.kube.create(sqlite_objects.new_claim(b, view.identifier))
     else:
@@ -97,7 +99,8 @@ async def _execute(plan: SqlitePlan, view: SqliteView, env: Env) -> Verdict:
 
 async def _apply(wanted: Object, view: SqliteView, env: Env) -> None:
     """Apply an object that is missing or differs. A foreign object that has appeared meanwhile is not overwritten."""
-    found, now = view.existing.get(Ref(wanted["kind"], wanted["metadata"]["name"])), env.now()
+    found = view.existing.get(Ref(wanted["kind"], wanted["metadata"]["name"]))
+    now = env.now()
     if (is_there(wanted, found) or env.rewritten.expected(wanted, found, now)) and not has_stale_annotations(
         wanted, found
     ):

@@ -39,7 +39,9 @@ async def read_sqlite_facts(
 
 
 def _unsupported_field(restore: Restore) -> str:
-    spec, overrides, target = restore.spec, restore.spec.target.overrides, restore.spec.recovery_target
+    spec = restore.spec
+    overrides = restore.spec.target.overrides
+    target = restore.spec.recovery_target
     given = {
         "undo": spec.undo is not None,
         "database": spec.database is not None,

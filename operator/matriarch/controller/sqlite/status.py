@@ -21,8 +21,10 @@ from matriarch.resources import names, sqlite
 
 async def report(view: SqliteView, verdict: Verdict, env: Env) -> None:
     """Write the status if it changed."""
-    b, now = view.blueprint, env.now()
-    before, wanted = own_fields(status_of(view.resource)), _status(view, verdict, now)
+    b = view.blueprint
+    now = env.now()
+    before = own_fields(status_of(view.resource))
+    wanted = _status(view, verdict, now)
     reported = parse_time(before.get("reportedAt"))
     fresh = reported is not None and now - reported < timedelta(milliseconds=b.defaults.sync_interval_milliseconds)
     changed = _without_sizes(before) != _without_sizes(wanted)
@@ -41,7 +43,9 @@ def _without_sizes(status: Object) -> Object:
 
 
 def _status(view: SqliteView, verdict: Verdict, now: datetime) -> Object:
-    b, facts, ready = view.blueprint, view.facts, is_pod_ready(view.facts)
+    b = view.blueprint
+    facts = view.facts
+    ready = is_pod_ready(view.facts)
     shipping = shipping_condition(view.shipping.facts if view.shipping is not None else None, now)
     wanted = [*cluster_conditions(facts, verdict), *([] if facts.hibernates else [shipping])]
     instance = {

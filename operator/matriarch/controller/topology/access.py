@@ -60,7 +60,8 @@ def describe_spec(view: TopologyView, engine: EngineName) -> Topology:
 
 
 def members_of(view: TopologyView, journal: StoredJournal) -> Members:
-    b, topology = view.blueprint, describe(view, journal)
+    b = view.blueprint
+    topology = describe(view, journal)
     superuser = password_in(view, names.superuser_secret(b.name))
     owner = password_in(view, names.app_secret(b.name))
     authority = pki.text(view.existing.get(Ref("Secret", names.authority(b.name))), "tls.crt")

@@ -105,7 +105,8 @@ def _refusal(backup: Object, context: BackupContext) -> Verdict | None:
 async def _back_up_members(backup: Object, status: Object, context: BackupContext, env: Env) -> Verdict | None:
     """Create the members' Backups, and list them in `status`. Return None once they are complete."""
     assert context.cluster_object is not None
-    sharded, current = _is_sharded(context), [m for m in members(context.cluster_object) if m["state"] != "Joining"]
+    sharded = _is_sharded(context)
+    current = [m for m in members(context.cluster_object) if m["state"] != "Joining"]
     listed = {entry["name"]: entry["backup"] for entry in status.get("members") or ()}
     if sharded and "restorePoint" not in status:  # shards may have come or gone since the Backup began
         listed = {member["name"]: listed[member["name"]] for member in current if member["name"] in listed}
@@ -160,7 +161,8 @@ async def _record(backup: Object, status: Object, verdict: Verdict | None, env: 
     phase = Phase.RUNNING if "backupName" in status else Phase.PENDING
     if verdict is None:
         taken = ", ".join(entry["backup"] for entry in status["members"])
-        phase, verdict = Phase.COMPLETE, Verdict.ready("Complete", f"The members' Backups are {taken}.")
+        phase = Phase.COMPLETE
+        verdict = Verdict.ready("Complete", f"The members' Backups are {taken}.")
     elif verdict.standing is Readiness.STALLED:
         phase = Phase.FAILED
     status |= one_shot_status(backup, phase, verdict, env.now())
@@ -179,7 +181,8 @@ async def _delete_orphaned_parts(context: BackupContext, env: Env) -> None:
         return
 
     def orphan(backup: Object) -> Object | None:
-        cluster, metadata = backup["spec"]["cluster"], backup["metadata"]
+        cluster = backup["spec"]["cluster"]
+        metadata = backup["metadata"]
         is_part = (metadata.get("labels") or {}).get(names.BACKUP_OF_LABEL) == cluster
         has_left = cluster not in current and re.fullmatch(rf"{re.escape(context.name)}-[sw]\d+", cluster)
         return backup if is_part and has_left and not is_finished(backup) else None

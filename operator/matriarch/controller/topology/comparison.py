@@ -111,10 +111,12 @@ async def _advance(
     view: TopologyView, journal: StoredJournal, run: ComparisonState, env: Env
 ) -> tuple[ComparisonState, JobStatus]:
     """Take the run's next step. Return its new state, and the Job on which that is based."""
-    b, name = view.blueprint, _job_name(view, run)
+    b = view.blueprint
+    name = _job_name(view, run)
     writers = tuple(writer for writer, state in journal.members.items() if state != "Removed")
     backups = [safety_backup(b.namespace, member_cluster(b.name, writer), _run_id(view, run)) for writer in writers]
-    job, outcomes = ABSENT, []
+    job = ABSENT
+    outcomes = []
     if run.phase is ComparisonPhase.RUNNING:
         job = await read_job(env, b.namespace, name, b.cluster.metadata.uid, view.now)
     else:
@@ -174,7 +176,8 @@ def _job_name(view: TopologyView, run: ComparisonState) -> str:
 
 
 async def _report(view: TopologyView, status: Object, refusal: str | None, env: Env) -> None:
-    resource, before = view.resource, status_of(view.resource)
+    resource = view.resource
+    before = status_of(view.resource)
     wanted = consistency(view.blueprint.name, status, refusal)
     if not await report_part(env, resource, MANAGER, [CONDITION], filter(None, [wanted]), comparison=status):
         return

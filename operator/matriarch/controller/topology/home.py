@@ -30,7 +30,8 @@ async def follow_home(view: TopologyView, journal: StoredJournal, outcome: Outco
     """Record the engine's home and route to it. Return the outcome, with a problem while clients are being moved."""
     if not view.has_home_service:
         return outcome
-    state, requested = journal.state, view.multi_primary.home_writer
+    state = journal.state
+    requested = view.multi_primary.home_writer
     before = state.get("homeWriter")
     home = (outcome.home_writer or before) if requested else None
     now = env.now().timestamp()

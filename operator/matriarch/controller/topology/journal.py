@@ -25,7 +25,8 @@ class StoredJournal:
     """Implements `topology.engine.Journal`. `state` also has `mode`, `engine`, and the `members` with their states."""
 
     def __init__(self, env: Env, config_map: Object) -> None:
-        self._env, self._stored = env, config_map
+        self._env = env
+        self._stored = config_map
         try:
             self.state: dict[str, Any] = json.loads(config_map["data"][KEY])
             self.data: dict[str, Any] = self.state.setdefault("data", {})

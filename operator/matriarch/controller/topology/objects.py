@@ -100,14 +100,16 @@ async def write_member(view: TopologyView, name: str, manifest: Object, env: Env
 
 
 def _is_current(member: Object, manifest: Object) -> bool:
-    metadata, wanted = {"annotations": {}, **member["metadata"]}, manifest["metadata"]
+    metadata = {"annotations": {}, **member["metadata"]}
+    wanted = manifest["metadata"]
     same_role = (SERVES_LABEL in metadata["labels"]) == (SERVES_LABEL in wanted["labels"])
     return same_role and member["spec"] == manifest["spec"] and is_there(wanted, metadata)
 
 
 async def delete_member(view: TopologyView, name: str, env: Env) -> None:
     """Delete a removed member, once it has recorded on its volumes that they are deleted with it."""
-    found, b = view.members[name], view.blueprint
+    found = view.members[name]
+    b = view.blueprint
     cluster = found["metadata"]["name"]
     claims = await env.kube.list("PersistentVolumeClaim", b.namespace, names.selector(cluster))
     lease = await env.kube.get("Lease", b.namespace, cluster)
@@ -119,7 +121,8 @@ async def delete_member(view: TopologyView, name: str, env: Env) -> None:
 
 async def _write_certificate(view: TopologyView, member: str, env: Env) -> None:
     b = view.blueprint
-    name, authority = topology.server_tls(b.name, member), view.existing[Ref("Secret", names.authority(b.name))]
+    name = topology.server_tls(b.name, member)
+    authority = view.existing[Ref("Secret", names.authority(b.name))]
     signer = pki.pair_in(authority)
     found = view.existing.get(Ref("Secret", name))
     pair = pki.pair_in(found)
@@ -137,7 +140,8 @@ async def _share_passwords(view: TopologyView, member: str, env: Env) -> None:
     """Set `password` in the member's credentials Secrets. The member's own reconcile fills in the other keys."""
     b = view.blueprint
     for secret_of in (names.app_secret, names.superuser_secret):
-        name, password = secret_of(member), password_in(view, secret_of(b.name))
+        name = secret_of(member)
+        password = password_in(view, secret_of(b.name))
         data = {"password": base64.b64encode(password.encode()).decode()}
         found = await env.kube.get("Secret", b.namespace, name)
         if found is None:
@@ -151,7 +155,8 @@ async def _share_passwords(view: TopologyView, member: str, env: Env) -> None:
 
 async def _apply(manifest: Object, view: TopologyView, env: Env) -> Object:
     ref = Ref(manifest["kind"], manifest["metadata"]["name"])
-    manifest, found = with_metadata(view.blueprint.cluster, manifest), view.existing.get(ref)
+    manifest = with_metadata(view.blueprint.cluster, manifest)
+    found = view.existing.get(ref)
     if found is None:
         await _check_name_is_free(manifest, env)
         view.existing[ref] = await env.kube.apply_new(manifest, manager=MANAGER)
@@ -165,7 +170,8 @@ async def _apply(manifest: Object, view: TopologyView, env: Env) -> Object:
 
 async def _follow_deletion_policy(obj: Object, view: TopologyView, env: Env) -> Object:
     """Give an object the parent as its owner only while the policy is `Delete`. Return the object as it then is."""
-    b, metadata = view.blueprint, obj["metadata"]
+    b = view.blueprint
+    metadata = obj["metadata"]
     owners = b.owners if b.defaults.deletion_policy == "Delete" else None
     if metadata.get("ownerReferences") == owners:
         return obj

@@ -103,7 +103,8 @@ async def _write_members(
     view: TopologyView, journal: StoredJournal, env: Env, restoring: Mapping[str, Mapping[str, str]] | None = None
 ) -> LostMembers:
     lost = await find_lost_members(view, journal, env)
-    b, engine = view.blueprint, journal.state.get("engine")
+    b = view.blueprint
+    engine = journal.state.get("engine")
     states = next_states(journal.members, view.wanted, frozenset(view.members), engine_chosen=engine is not None)
     manifests = {
         name: topology.member(
@@ -128,7 +129,8 @@ async def _write_members(
 
 
 def _parameters(view: TopologyView, journal: StoredJournal, name: str, state: str) -> dict[str, str]:
-    own, engine = dict(view.blueprint.cluster.spec.parameters or {}), journal.state.get("engine")
+    own = dict(view.blueprint.cluster.spec.parameters or {})
+    engine = journal.state.get("engine")
     needed = dict(load_engine(engine).parameters(role_of(name))) if engine else {}
     if (engine, name) == ("fdw", COORDINATOR):
         needed |= coordinator_parameters(own, journal.data, state, requested=view.sharded.serializable)

@@ -41,7 +41,8 @@ MEMBERS, CONNECT = "restore-members", "connect-members"  # the steps
 
 async def concerns_members(restore: Restore, env: Env) -> bool:
     """Return whether the Restore reads the Backup of a cluster with members, or would replace the data of one."""
-    spec, namespace = restore.spec, restore.metadata.namespace
+    spec = restore.spec
+    namespace = restore.metadata.namespace
     if restore.status.step is not None and restore.status.step != Step.CHECK:
         return restore.status.step in (MEMBERS, CONNECT)
     if spec.source.store is not None and spec.source.store.parent:
@@ -66,7 +67,8 @@ async def reconcile_restore(found: Object, restore: Restore, env: Env) -> float 
 
 async def _source(restore: Restore, env: Env) -> Object | None:
     """Return the source Backup if it has members. A schedule's is its newest complete one before the target."""
-    source, namespace = restore.spec.source, restore.metadata.namespace
+    source = restore.spec.source
+    namespace = restore.metadata.namespace
     found: list[Object | None] = []
     if source.backup is not None:
         found = [await env.kube.get("Backup", namespace, source.backup.name)]
@@ -85,7 +87,8 @@ async def _source(restore: Restore, env: Env) -> Object | None:
 
 
 async def _advance(found: Object, restore: Restore, status: Object, env: Env) -> Verdict:
-    namespace, name = restore.metadata.namespace, restore.spec.target.cluster
+    namespace = restore.metadata.namespace
+    name = restore.spec.target.cluster
     if restore.spec.in_place is not None:
         if (shard := await shard_restore.find_shard(restore, env)) is not None:
             status["step"] = MEMBERS
@@ -124,7 +127,8 @@ async def _advance(found: Object, restore: Restore, status: Object, env: Env) ->
 
 async def _begin(found: Object, restore: Restore, status: Object, env: Env) -> Verdict:
     """Create the members' Restores, and the parent once they have checked their backups."""
-    namespace, name = restore.metadata.namespace, restore.spec.target.cluster
+    namespace = restore.metadata.namespace
+    name = restore.spec.target.cluster
     backup = await _source(restore, env)
     if backup is None and restore.spec.source.store is None:
         raise Refused("The Backup was deleted before it was checked. Nothing was restored.", reason="MissingBackup")
@@ -160,7 +164,8 @@ def _spec_from_backups(children: list[Object]) -> Object:
 
 
 def _new_cluster(restore: Restore, sources: Sources, stored: Object) -> Object:
-    spec, target = {k: v for k, v in stored.items() if k not in ("hibernate", "services")}, restore.spec.target
+    spec = {k: v for k, v in stored.items() if k not in ("hibernate", "services")}
+    target = restore.spec.target
     if target.overrides is not None:
         apply_overrides(spec, target.overrides)
         if target.overrides.replication is not None:  # a recorded one describes the data, and so takes precedence

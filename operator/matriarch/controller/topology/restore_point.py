@@ -55,7 +55,8 @@ async def advance(backup: Object, status: Object, context: BackupContext, env: E
 
 
 async def _create(backup: Object, status: Object, members: Members, cluster: Object, env: Env) -> Verdict:
-    metadata, expected = backup["metadata"], {entry["name"] for entry in status["members"]}
+    metadata = backup["metadata"]
+    expected = {entry["name"] for entry in status["members"]}
     running = {member["name"] for member in listed_members(cluster) if "primary" in member}
     operation = Operation("backup", f"Backup/{metadata['name']}")
     place = (env, metadata["namespace"], cluster["metadata"]["name"], operation)

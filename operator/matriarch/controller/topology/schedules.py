@@ -39,7 +39,8 @@ def refusal(schedule: BackupSchedule) -> str:
 
 async def write_copies(schedule: Object, cluster: Object | None, env: Env) -> None:
     """Create, update and delete the copies. Raises Refused if another schedule has the name of one."""
-    name, namespace = schedule["metadata"]["name"], schedule["metadata"]["namespace"]
+    name = schedule["metadata"]["name"]
+    namespace = schedule["metadata"]["namespace"]
     request = annotations_of(schedule).get(ANNOTATION) or None
     existing = {
         found["metadata"]["name"]: found
@@ -47,10 +48,8 @@ async def write_copies(schedule: Object, cluster: Object | None, env: Env) -> No
         if is_owned_by(found, schedule["metadata"]["uid"])
     }
     for member in members(cluster or {}):
-        copy, spec = (
-            f"{name}-{member['name']}",
-            {**schedule["spec"], "cluster": member["cluster"], "method": "physical"},
-        )
+        copy = f"{name}-{member['name']}"
+        spec = {**schedule["spec"], "cluster": member["cluster"], "method": "physical"}
         found = existing.pop(copy, None)
         if found is None and await env.kube.get("BackupSchedule", namespace, copy) is not None:
             raise Refused(f"This schedule needs the name {copy} for a member: rename one of the two schedules.")

@@ -23,7 +23,8 @@ _VOLATILE = frozenset({"reportedAt", "lsn", "lagBytes", "lagSeconds", "lagMillis
 
 async def report(view: TopologyView, journal: StoredJournal, outcome: Outcome, env: Env) -> Verdict:
     """Write the status if it changed, and return the verdict."""
-    b, before = view.blueprint, own_fields(status_of(view.resource))
+    b = view.blueprint
+    before = own_fields(status_of(view.resource))
     facts = TopologyFacts(
         members=tuple(_member_facts(view, name, state) for name, state in journal.members.items()),
         problems=tuple(

@@ -96,7 +96,8 @@ class TopologyView:
 async def read_view(resource: Object, env: Env) -> TopologyView:
     """Raises Unreadable if the resource cannot be parsed."""
     cluster = parse(resource)
-    namespace, name = cluster.metadata.namespace, cluster.name
+    namespace = cluster.metadata.namespace
+    name = cluster.name
     members, *owned = await asyncio.gather(
         env.kube.list("DatabaseCluster", namespace, {PARENT_LABEL: name}),
         *(env.kube.list(kind, namespace, {names.CLUSTER_LABEL: name}) for kind in ("Secret", "ConfigMap", "Service")),

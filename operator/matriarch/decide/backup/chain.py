@@ -109,7 +109,8 @@ def required_wal_ranges(parent: ParentCandidate, source: SourceServer) -> tuple[
     """Return the WAL ranges from the parent's start to this backup's start, across timelines, oldest first."""
     bounds = {s.timeline: s for s in source.line}
     found: list[WalRange] = []
-    timeline, end = source.timeline, source.start
+    timeline = source.timeline
+    end = source.start
     while True:
         own = bounds.get(timeline)
         begin = own.lsn if own is not None and timeline != parent.timeline else parent.start
@@ -117,7 +118,8 @@ def required_wal_ranges(parent: ParentCandidate, source: SourceServer) -> tuple[
             found.append(WalRange(timeline, begin, end))
         if timeline == parent.timeline or own is None:
             return tuple(reversed(found))
-        timeline, end = own.parent, own.lsn
+        timeline = own.parent
+        end = own.lsn
 
 
 def covering_summaries(wanted: Iterable[WalRange], summaries: Iterable[WalRange]) -> tuple[WalRange, ...] | WalRange:

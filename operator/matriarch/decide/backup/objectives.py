@@ -88,7 +88,8 @@ def exposure(facts: ObjectiveFacts) -> float | None:
 
 def check_objectives(facts: ObjectiveFacts) -> Compliance:
     """Check the objectives. Messages contain no values that change with time, which avoids needless status writes."""
-    lost, drill = exposure(facts), _best(facts)
+    lost = exposure(facts)
+    drill = _best(facts)
     status, reason, message = _verdict(facts, lost, drill)
     return Compliance(status=status, reason=reason, message=message, exposure=lost, drill=drill)
 

@@ -127,7 +127,8 @@ def _waiting(facts: BackupFacts) -> BackupPlan:
 
 
 def _running(facts: BackupFacts) -> BackupPlan:
-    job, made = facts.job, facts.jobs_made
+    job = facts.job
+    made = facts.jobs_made
     if facts.result is not None and facts.result.ok:
         # The manifest is in the store, so the backup is complete even if the Pod was killed before it could exit.
         verdict = _complete(facts.result)

@@ -55,7 +55,8 @@ def next_window(previous: Status | None, bases: Status | None, wal: ContinuousWa
     """Return `status.recoveryWindow`, given its previous value and `status.backup.bases`."""
     if not bases:
         return None
-    backups, periods = bases.get("backups") or (), []
+    backups = bases.get("backups") or ()
+    periods = []
     if previous and previous["place"] == bases["place"]:
         periods += [(b["finishedAt"], previous["until"]) for b in backups if b["finishedAt"] >= previous["since"]]
     if wal is not None and wal.place == bases["place"] and wal.until is not None:
@@ -85,7 +86,8 @@ def next_gap(previous: Status | None, bases: Status | None, wal: ContinuousWal |
 
 def current_gap(status: Status, bases: Status | None) -> WalGap | None:
     """Return the gap that the primary reported, unless a base backup has been taken since."""
-    gap, backups = status.get("recoveryGap"), (bases or {}).get("backups")
+    gap = status.get("recoveryGap")
+    backups = (bases or {}).get("backups")
     if not gap or not backups or backups[-1]["finishedAt"] != gap["after"]:
         return None
     since = max((status.get("recoveryWindow") or {}).get("until", ""), gap["after"])
@@ -94,7 +96,8 @@ def current_gap(status: Status, bases: Status | None) -> WalGap | None:
 
 def recovery_windows(status: Status) -> list[tuple[str, str]]:
     """Return the periods to which the cluster can be recovered from its current archive, oldest first."""
-    backup, live = status.get("backup") or {}, status.get("recoveryWindow")
+    backup = status.get("backup") or {}
+    live = status.get("recoveryWindow")
     place = (backup.get("bases") or live or {}).get("place")
     store: Status = next((each for each in backup.get("stores") or () if place and each.get("place") == place), {})
     periods = [(each["since"], each["until"]) for each in (store.get("wal") or {}).get("windows") or ()]

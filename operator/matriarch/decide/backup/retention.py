@@ -170,7 +170,8 @@ def _apply_rules(backups: Iterable[BackupFact], policy: RetentionPolicy, now: da
                 keep(b, f"from the last {last} days with a backup")
     for b in counted[: policy.count or 0]:
         keep(b, f"among the last {policy.count}")
-    reach, sure = _reach(policy), {b.id for b in counted}
+    reach = _reach(policy)
+    sure = {b.id for b in counted}
     for b in good:
         if b.id not in sure and now - b.finished <= reach:
             keep(b, f"doubtful, and at most {reach.days} days old")
@@ -318,7 +319,9 @@ def plan_expiry(
     going = set(plan.delete)
     if dry_run:
         return Expiry(recall=tuple(sorted(announced)), waiting=dict.fromkeys(plan.delete, now + grace))
-    delete, waiting, needed = [], dict[str, datetime](), set[str]()
+    delete = []
+    waiting = dict[str, datetime]()
+    needed = set[str]()
     for backup in plan.delete:  # incremental backups come first
         after = announced.get(backup, now) + grace
         if after > now or backup in needed:

@@ -125,7 +125,8 @@ def plan_schedule(facts: ScheduleFacts) -> SchedulePlan:
         seen.append(facts.last_run)
     if create is not None:
         seen.append(create)
-    next_run, requeue = cron.next_run, cron.requeue
+    next_run = cron.next_run
+    requeue = cron.requeue
     if requeue is not None and facts.missing is not None:
         requeue = min(requeue, CLUSTER_LOOK)
     elif requeue is not None and is_first and create is None:

@@ -129,7 +129,8 @@ def plan_wal(archive: Archive, window: timedelta | None) -> WalPlan:
         # One recent file keeps all files after it, so that the rest of a timeline stays contiguous.
         young = [f.end - SEGMENT_SIZE for f in archive.files if f.end is not None and archive.now - f.stored <= window]
         if min([before, *young]) < before:
-            before, because = min(young), f"the window of {window.days} days"
+            before = min(young)
+            because = f"the window of {window.days} days"
     # The newest segment is always kept, so that a later run can see that the archive was not emptied or rolled back.
     newest = max(((f.timeline, f.end) for f in archive.files if f.end is not None), default=None)
     old = [f for f in archive.files if f.end is not None and f.end <= before and (f.timeline, f.end) != newest]

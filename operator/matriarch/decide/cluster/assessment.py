@@ -29,7 +29,8 @@ STREAMS_WITHIN = timedelta(minutes=1)
 
 def assess(facts: ClusterSnapshot, memory: SavedState, under_way: Verdict | None, now: datetime) -> Verdict:
     """Return the cluster's verdict. `under_way` describes what the plan is doing to a serving cluster."""
-    lease, desired = facts.lease, facts.desired
+    lease = facts.lease
+    desired = facts.desired
     forced = lease is not None and lease.loss is not None and lease.loss.forced
     promoted = lease is not None and lease.site is not None and lease.epoch > 1 and not facts.serving
     if lease is None or not (lease.opened or facts.follows or forced or promoted):

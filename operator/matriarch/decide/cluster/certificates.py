@@ -89,7 +89,8 @@ def plan_certificates(authority: CertificateAuthority | None, leaves: Iterable[L
     if not authority.usable or authority.current is None:
         return CertificatePlan(broken="the certificate authority's Secret cannot be read")
     trusted = frozenset(c.fingerprint for c in (authority.current, authority.next, authority.previous) if c is not None)
-    signer, former = authority.current, authority.previous
+    signer = authority.current
+    former = authority.previous
     issue = tuple(leaf.secret for leaf in leaves if _must_be_issued(leaf, signer, former, now))
     refresh = tuple(
         leaf.secret for leaf in leaves if leaf.secret not in issue and (leaf.bundle != trusted or not leaf.whole)

@@ -370,7 +370,8 @@ class ClusterSnapshot:
 
         None of those has all the data, so a leaving instance may be the only other copy that is nearly complete.
         """
-        lease, desired = self.lease, self.desired
+        lease = self.lease
+        desired = self.desired
         if lease is None or lease.epoch == 0 or lease.mode != "alone":
             return False
         return bool(set(desired.instances) - set(desired.nonvoting) - {self.holder})

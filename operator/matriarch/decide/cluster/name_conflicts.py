@@ -79,7 +79,8 @@ def drop_blocked_actions(plan: Plan, facts: ClusterSnapshot) -> Plan:
         return True
 
     actions = tuple(a for a in plan.actions if possible(a))
-    message, verdict = _sentence(facts, "the cluster runs with objects missing"), plan.verdict
+    message = _sentence(facts, "the cluster runs with objects missing")
+    verdict = plan.verdict
     if verdict.standing is Readiness.READY or verdict.reason in WAITING:
         verdict = Verdict.stalled("NameTaken", message)
     else:
@@ -91,7 +92,8 @@ def drop_blocked_actions(plan: Plan, facts: ClusterSnapshot) -> Plan:
 
 def _sentence(facts: ClusterSnapshot, outcome: str) -> str:
     """Return a message that names the conflicting objects, the consequence, and what to do."""
-    cluster, taken = facts.desired.cluster, [f"{kind} {name}" for kind, name in facts.taken]
+    cluster = facts.desired.cluster
+    taken = [f"{kind} {name}" for kind, name in facts.taken]
     several = len(taken) > 1
     listed = ", ".join(taken[:4]) + (f" and {len(taken) - 4} more" if len(taken) > 4 else "")
     ways = [f"delete or rename {'them' if several else 'it'}"]

@@ -66,7 +66,8 @@ SOON = 1.0  # seconds until the next reconcile while waiting for something that 
 
 def decide(facts: ClusterSnapshot, now: datetime) -> Plan:
     """Return the next steps. Carrying out any prefix of them and deciding again leads to the same end state."""
-    plan, verdict = _beside_others(facts, now), None
+    plan = _beside_others(facts, now)
+    verdict = None
     if facts.rejected:
         wrong = "; ".join(facts.rejected)
         wrong += "" if wrong.endswith((".", "?")) else "."
@@ -210,7 +211,9 @@ def _suspended(facts: ClusterSnapshot, memory: SavedState, news: Iterable[Action
     if (last := terminating_pvcs.verdict(facts)) is not None:
         # Keep the Pods. The Restore then reports that the instances do not stop, and no data is lost.
         return Plan(tuple(news), last, memory, SOON * 2)
-    hold, name, actions = facts.lease.filling if facts.lease else None, facts.restore_name, [*news]
+    hold = facts.lease.filling if facts.lease else None
+    name = facts.restore_name
+    actions = [*news]
     why = "PostgreSQL is being upgraded" if hold and hold.is_upgrade else f"Restore {name} is replacing the data"
     there = [i for i in facts.instances if i.pod is not None]
     first = [i for i in there if i.name == facts.holder] or there
@@ -277,11 +280,14 @@ def _without_lease(facts: ClusterSnapshot, now: datetime) -> Plan:
     """Rewrite the Lease from the members' copies if that is safe. Until it is, only keep the members running."""
     cluster = facts.desired.cluster
     if facts.lease_problem:
-        reason, what = "LeaseUnreadable", f"The Lease {cluster} cannot be read ({facts.lease_problem})"
+        reason = "LeaseUnreadable"
+        what = f"The Lease {cluster} cannot be read ({facts.lease_problem})"
     elif facts.lease is None:
-        reason, what = "LeaseLost", f"The Lease {cluster} is gone"
+        reason = "LeaseLost"
+        what = f"The Lease {cluster} is gone"
     else:
-        reason, what = "LeaseRolledBack", f"The Lease {cluster} was restored from an older copy"
+        reason = "LeaseRolledBack"
+        what = f"The Lease {cluster} was restored from an older copy"
     found = recover_lease(facts.lease, facts.instances)
     if isinstance(found, RecoveredLease):
         message = f"{what}; it is being rewritten from the copy on {found.source}."

@@ -102,7 +102,8 @@ def change_events(before: SavedState, after: SavedState) -> list[Action]:
     if after.failed_over != before.failed_over:
         message = f"Failed over from {before.holder} to {after.holder}. {after.failover_cause}"
         found.append(Announce("FailedOver", message.strip(), warning=True))
-    was, now = before.switchover, after.switchover
+    was = before.switchover
+    now = after.switchover
     if was is not None and now is not None and was.state == "running" and now.state != "running":
         reason = "SwitchedOver" if now.state == "done" else "SwitchoverAborted"
         found.append(Announce(reason, now.message, warning=now.state != "done"))

@@ -97,7 +97,8 @@ def step(facts: ClusterSnapshot, now: datetime) -> tuple[list[Action], StorageSt
 
 def advice(facts: ClusterSnapshot) -> str:
     """Return a warning if volumes differ from the spec although no edit asked to replace them."""
-    desired, differences = facts.desired, set()
+    desired = facts.desired
+    differences = set()
     for claim in (i.claim for i in facts.instances if i.name in desired.instances):
         if claim is not None and claim.bound and claim.requested > desired.storage:
             differences.add(f"the size {size_text(claim.requested)}")

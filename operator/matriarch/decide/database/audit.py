@@ -25,7 +25,9 @@ from matriarch.decide.database.redaction import (
 from matriarch.postgres.managed_objects import AUDIT_OWNER, AUDIT_WRITER
 from matriarch.postgres.sql import literal, quote
 
-LOG, FUNCTION, REDACT_FUNCTION = "audit_log", "record_change", "redact_column"
+LOG = "audit_log"
+FUNCTION = "record_change"
+REDACT_FUNCTION = "redact_column"
 FUNCTION_SETTINGS = ("search_path=pg_catalog, pg_temp", "TimeZone=utc")  # as pg_proc.proconfig stores them
 TRIGGERS = {  # by name: the value of pg_trigger.tgtype, the events and the level
     "matriarch_audit": (1 | 4 | 8 | 16, "INSERT OR UPDATE OR DELETE", "ROW"),
@@ -189,8 +191,11 @@ def _plan_removals(audit: Audit, facts: DatabaseFacts) -> Plan:
 
 
 def _plan_log(audit: Audit, owner: str, facts: DatabaseFacts, record: str) -> Plan:
-    schema, log, function = quote(audit.schema), quote(audit.schema, LOG), f"{quote(audit.schema, FUNCTION)}()"
-    sequence, existing = quote(audit.schema, f"{LOG}_id_seq"), facts.audit_log
+    schema = quote(audit.schema)
+    log = quote(audit.schema, LOG)
+    function = f"{quote(audit.schema, FUNCTION)}()"
+    sequence = quote(audit.schema, f"{LOG}_id_seq")
+    existing = facts.audit_log
     redact = f"{quote(audit.schema, REDACT_FUNCTION)}(marked oid, col text)"
     source = _SOURCE.format(log=log, redact=quote(audit.schema, REDACT_FUNCTION))
     if existing and existing.function_source == source and existing.has_grants and not existing.other_writers:

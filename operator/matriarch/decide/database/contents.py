@@ -78,7 +78,8 @@ def plan_contents(
 
 
 def _plan_schema(schema: Schema, database_owner: str, server: ServerFacts, facts: DatabaseFacts) -> Plan:
-    subject, owner = f"schema {schema.name}", schema.owner or facts.schemas.get(schema.name, database_owner)
+    subject = f"schema {schema.name}"
+    owner = schema.owner or facts.schemas.get(schema.name, database_owner)
     if owner not in server.roles:
         return [missing_role(subject, owner)]
     if schema.name not in facts.schemas:
@@ -114,7 +115,8 @@ def extension_subject(name: str) -> str:
 def _extension_obstacle(
     extension: Extension, database: str, server: ServerFacts, facts: DatabaseFacts, conflicts: Mapping[str, str]
 ) -> Pending | None:
-    name, subject = extension.name, extension_subject(extension.name)
+    name = extension.name
+    subject = extension_subject(extension.name)
     if why := next((why for pattern, why in _REFUSED.items() if re.fullmatch(pattern, name)), None):
         return stalled(subject, "ExtensionRefused", f"A Database cannot have the extension {name}, because {why}.")
     found = facts.extensions.get(name)
@@ -149,7 +151,8 @@ def _missing_extension_hint(name: str) -> str:
 
 
 def _plan_extension(extension: Extension, owner: str, facts: DatabaseFacts, scripts: ScriptPlanner) -> Plan:
-    subject, found = extension_subject(extension.name), facts.extensions[extension.name]
+    subject = extension_subject(extension.name)
+    found = facts.extensions[extension.name]
     if found.installed_version is not None:
         if extension.version is None or extension.version == found.installed_version:
             return []

@@ -22,16 +22,19 @@ class ScriptPlanner:
 
     def __init__(self, facts: DatabaseFacts, owner: str, declared_schemas: set[str], transferred: set[str]) -> None:
         """`transferred` are the schemas that get another owner earlier in this pass."""
-        self._available, self._owner = facts.extensions, owner
+        self._available = facts.extensions
+        self._owner = owner
         self._existing = {*facts.schemas, *declared_schemas}
         self._private = {"pg_catalog", *(facts.private_schemas - transferred)}
         self._schema_of = {name: e.installed_schema for name, e in facts.extensions.items() if e.installed_schema}
 
     def create(self, extension: Extension, schema: str) -> list[str]:
-        name, found = extension.name, self._available[extension.name]
+        name = extension.name
+        found = self._available[extension.name]
         version = f" VERSION {literal(extension.version)}" if extension.version else ""
         create = f"CREATE EXTENSION {quote(name)}{version} SCHEMA"
-        required, self._schema_of[name] = self._required(name), schema
+        required = self._required(name)
+        self._schema_of[name] = schema
         setup = []
         if schema not in self._existing:  # This fails if another role has created the schema in the meantime.
             authorization = "" if found.schema else f" AUTHORIZATION {quote(self._owner)}"
@@ -81,5 +84,6 @@ class ScriptPlanner:
         if self._available[name].relocatable:
             return move
         # The flag protects the schema's name in the extension's code, and that name is the same after the transaction.
-        flag, row = "UPDATE pg_extension SET extrelocatable =", f"WHERE extname = {literal(name)}"
+        flag = "UPDATE pg_extension SET extrelocatable ="
+        row = f"WHERE extname = {literal(name)}"
         return "DO " + literal(f"BEGIN {flag} true {row}; {move}; {flag} false {row}; END")

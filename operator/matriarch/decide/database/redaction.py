@@ -23,7 +23,9 @@ from matriarch.decide.database.facts import Table
 from matriarch.postgres.managed_objects import AUDIT_OWNER
 from matriarch.postgres.sql import quote
 
-LOGGED, REDACTED, WATCHED = "SELECT", "REFERENCES", "INSERT"
+LOGGED = "SELECT"
+REDACTED = "REFERENCES"
+WATCHED = "INSERT"
 
 
 @dataclass(frozen=True, slots=True)

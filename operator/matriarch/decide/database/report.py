@@ -47,7 +47,8 @@ def _most_severe(pending: Sequence[Pending]) -> Verdict | None:
 
 def extra_conditions(outcome: Outcome, *, protects_tables: bool) -> list[Condition]:
     """Return the conditions beside Ready, Reconciling and Stalled."""
-    found, verdict = list(outcome.warnings), overall_verdict(outcome)
+    found = list(outcome.warnings)
+    verdict = overall_verdict(outcome)
     if verdict.reason == "Conflict":
         found.append(Condition("Conflict", "True", verdict.reason, verdict.message))
     if outcome.locale_difference:

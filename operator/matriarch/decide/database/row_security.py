@@ -24,7 +24,8 @@ def plan_row_security(desired: DesiredDatabase, server: ServerFacts, facts: Data
     """Plan one transaction per table, so that no query sees a table with only some of its policies."""
     plan: Plan = []
     for entry in desired.row_security:
-        subject, table = f"row security of {entry.table}", facts.tables.get(entry.table)
+        subject = f"row security of {entry.table}"
+        table = facts.tables.get(entry.table)
         roles = [role for policy in entry.policies for role in policy.roles if role not in server.roles]
         if table is None:
             plan += [missing_table(subject, f"table {entry.table}")] if entry.policies else []

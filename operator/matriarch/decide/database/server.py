@@ -18,7 +18,8 @@ def effective_owner(desired: DesiredDatabase, facts: ServerFacts) -> str:
 
 def plan_server(desired: DesiredDatabase, facts: ServerFacts) -> Plan:
     """Return the changes that must all succeed before the database's contents are planned."""
-    subject, owner = f"database {desired.name}", effective_owner(desired, facts)
+    subject = f"database {desired.name}"
+    owner = effective_owner(desired, facts)
     if owner not in facts.roles:
         return [missing_role(subject, owner)]
     if facts.roles[owner].superuser or facts.roles[owner].controls_server:

@@ -130,7 +130,8 @@ def would_promise(voter: Voter, epoch: int) -> VoteResponse:
 
     This is checked for the pre-vote, which has no side effects, and again for the promise itself.
     """
-    lease, liveness = voter.lease, voter.liveness
+    lease = voter.lease
+    liveness = voter.liveness
     if lease.mode == "alone":
         return VoteResponse(yes=False, why=f"there are no elections in mode {lease.mode}")
     if voter.me not in lease.voters:
@@ -158,7 +159,8 @@ def lease_is_over(voter: Voter) -> VoteResponse:
     for the switchover, which loses nothing. Closed sockets are not accepted as evidence in this mode, because forging
     them would produce two primaries.
     """
-    lease, liveness = voter.lease, voter.liveness
+    lease = voter.lease
+    liveness = voter.liveness
     if liveness.evidence(lease) == "fenced" and lease.clean_stop is None:
         return VoteResponse(yes=True)
     left = voter.renewal_seen + ASYNC_LEASE + liveness.extra_silence - liveness.now
@@ -195,7 +197,8 @@ def may_start_election(candidate: Candidate) -> VoteResponse:
     It must suspect the primary. Where a single vote would win, the Lease must also confirm the failure as a second
     witness (L5).
     """
-    lease, liveness = candidate.voter.lease, candidate.voter.liveness
+    lease = candidate.voter.lease
+    liveness = candidate.voter.liveness
     if lease.mode == "async":
         return lease_is_over(candidate.voter)
     evidence = liveness.evidence(lease)

@@ -255,7 +255,8 @@ def _as_holder(f: RoleFacts, lease: LeaseState) -> Step:
                 "start-primary",
                 "the API server is unavailable, and enough voters follow this instance to rule out another primary",
             )
-        grace, waited = _reclaim_delay(f, lease), f.now - f.quiet_since
+        grace = _reclaim_delay(f, lease)
+        waited = f.now - f.quiet_since
         if f.server != "primary" and lease.mode != "alone" and waited < grace:
             return Step("wait", "an election may be under way", grace - waited)
         too_few_heard = f.authority == 0 and f.heard < max(lease.k, 1)
@@ -301,7 +302,8 @@ def _as_holder(f: RoleFacts, lease: LeaseState) -> Step:
 
 def _reclaim_delay(f: RoleFacts, lease: LeaseState) -> int:
     """Return how long a Lease holder without authority leaves the Lease to other members."""
-    fenced, promised = f.fenced >= lease.epoch, max(f.promise_heard, f.promised) > lease.epoch
+    fenced = f.fenced >= lease.epoch
+    promised = max(f.promise_heard, f.promised) > lease.epoch
     if lease.switchover_target is not None:
         return SWITCHOVER_GRACE + f.api_allowance
     if f.heartbeats_stopped or (fenced and promised):

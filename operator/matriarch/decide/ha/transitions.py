@@ -362,7 +362,8 @@ def _row(before: LeaseSnapshot, after: LeaseSnapshot) -> str:
     """Return the matching row of the protocol's table of voter changes."""
     if before.mode != after.mode:
         return f"to-{after.mode}"
-    old, new = set(before.voters), set(after.voters)
+    old = set(before.voters)
+    new = set(after.voters)
     if old == new:
         return "raise-k" if after.k > before.k else "lower-k"
     if before.k == after.k and len(old ^ new) == 1:

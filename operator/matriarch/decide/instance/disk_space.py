@@ -14,7 +14,8 @@ from typing import Literal
 
 from matriarch.postgres.lsn import SEGMENT_SIZE
 
-MB, GB = 1 << 20, 1 << 30
+MB = 1 << 20
+GB = 1 << 30
 
 FASTEST = 4 * GB
 """The fastest rate at which a volume can fill, in bytes per second. It is the speed of writes to the page cache."""
@@ -173,7 +174,8 @@ def advice(space: Space, *, leads: bool) -> str:
     """Return a message that explains the lack of space and what to do, or an empty string if there is enough."""
     if space.state == "ok" and not space.writes_stopped:
         return ""
-    what, fix = "shared disk" if space.claim_bytes else "volume", how_to_add_space(shared_disk=space.claim_bytes > 0)
+    what = "shared disk" if space.claim_bytes else "volume"
+    fix = how_to_add_space(shared_disk=space.claim_bytes > 0)
     used = f"{(space.total_bytes - space.free_bytes) // MB} of {space.total_bytes // MB} MiB of its {what} are in use"
     if space.writes_stopped and leads:
         return (

@@ -89,7 +89,9 @@ def choose_relay(wanted: str, own: str, lease: LeaseState, before: str) -> str:
 
 def update_relay_state(state: RelayState, observation: RelayObservation) -> RelayState:
     """Return the relay state after one poll."""
-    lease, status, now = observation.lease, observation.status, observation.now
+    lease = observation.lease
+    status = observation.status
+    now = observation.now
     if state.holder != lease.holder or lease.mode == "follow" or observation.votes or not observation.runs:
         state = RelayState(lease.holder, departures=state.departures)
     if status is not None and status.epoch > lease.epoch:
@@ -115,7 +117,8 @@ def update_relay_state(state: RelayState, observation: RelayObservation) -> Rela
 
 def _unfit(observation: RelayObservation) -> str:
     """Return why the relay must not be used, or an empty string if it may."""
-    holder, status = observation.lease.holder, observation.status
+    holder = observation.lease.holder
+    status = observation.status
     if holder is None or observation.lease.mode == "follow":
         return "is not needed in a replica cluster"
     if status is None:

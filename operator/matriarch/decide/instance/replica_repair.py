@@ -110,7 +110,8 @@ CLOSED_AFTER = 600.0
 CLONES_A_DAY = 3
 CLONE_PAUSES = (0.0, 300.0, 1800.0)
 """Seconds that must pass after the previous re-clone before the first, second and third re-clone of a day."""
-FAILED_PAUSE, LONGEST_PAUSE = 10.0, 600.0
+FAILED_PAUSE = 10.0
+LONGEST_PAUSE = 600.0
 DAY = 86400.0
 
 
@@ -217,7 +218,8 @@ def diagnose(s: StandbyObservation) -> Diagnosis | None:
     crashes = [end for end in s.crashes if s.now - end <= CRASHES_WITHIN]
     recent = len(crashes)
     if s.space.state == "full" and (recent or s.server != "standby" or s.no_stream_since):
-        free, total = s.space.free_bytes >> 20, s.space.total_bytes >> 20
+        free = s.space.free_bytes >> 20
+        total = s.space.total_bytes >> 20
         why = f"its volume is full ({free} of {total} MiB are free); raise spec.storage.size"
         return Diagnosis("VolumeFull", why)
     if _longer(s.now, s.unreadable_since, UNREADABLE_FOR):

@@ -38,7 +38,8 @@ class Cascade:
 
 def find_cascades(table: str, condition: str, references: Sequence[Reference]) -> list[Cascade]:
     """Return each foreign key that deleting the rows with `condition` reaches, nearest first."""
-    conditions, queue = {table: condition}, deque([table])
+    conditions = {table: condition}
+    queue = deque([table])
     reached: list[tuple[Reference, str]] = []
     incomplete: set[str] = set()
     while queue:

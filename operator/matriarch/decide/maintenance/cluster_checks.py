@@ -53,7 +53,8 @@ def _health(spec: Object, status: Object, result: TaskResult) -> None:
     result.log(f"{status.get('readyInstances', 0)} of {spec.get('instances') or 1} instances are ready.")
     for instance in status.get("instanceStatuses") or ():
         if not instance.get("ready"):
-            title, fix = f"{instance['name']} is not ready", instance.get("message") or "Run `matriarch doctor`."
+            title = f"{instance['name']} is not ready"
+            fix = instance.get("message") or "Run `matriarch doctor`."
             result.findings += (Finding("instance-not-ready", "warning", instance["name"], title, fix),)
         elif instance.get("role") == "replica":
             result.log(f"Replica {instance['name']} is {duration(instance.get('lagSeconds') or 0)} behind.")
@@ -110,10 +111,15 @@ class Drills:
 
 def plan_drills(schedules: Sequence[Object], request: str, annotation: str, accept_since: datetime) -> Drills:
     """Decide which drills to request with the value `request`. A drill that passed since `accept_since` counts."""
-    ask, waiting, records, without_backup = [], [], [], []
+    ask = []
+    waiting = []
+    records = []
+    without_backup = []
     for schedule in schedules:
-        name, status = schedule["metadata"]["name"], status_of(schedule)
-        state, last = status.get("drill") or {}, status.get("lastDrill")
+        name = schedule["metadata"]["name"]
+        status = status_of(schedule)
+        state = status.get("drill") or {}
+        last = status.get("lastDrill")
         asked = annotations_of(schedule).get(annotation)
         is_recent = last and last["result"] == "Passed" and datetime.fromisoformat(last["finishedAt"]) > accept_since
         if last and (is_recent or (state.get("handled") == request and not state.get("active"))):

@@ -70,7 +70,8 @@ def plan_expiry(
     cleanup: Cleanup, now: datetime, *, known_zones: Sequence[tzinfo] = (), known_unit: Unit | None = None
 ) -> Expiry:
     """Compute the bounds. What the rule states overrides what is known from the schema. Raises Refused."""
-    cutoff, unit = cleanup.cutoff(now), cleanup.unit or known_unit
+    cutoff = cleanup.cutoff(now)
+    unit = cleanup.unit or known_unit
     zones = known_zones if cleanup.time_zone is None else (require_zone(cleanup.time_zone),)
     # When daylight saving time ends, a local time occurs twice.
     nearby = (cutoff - _LONGEST_CLOCK_CHANGE, cutoff + _LONGEST_CLOCK_CHANGE)

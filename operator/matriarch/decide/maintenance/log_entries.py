@@ -15,7 +15,8 @@ from datetime import datetime
 from typing import Any, NamedTuple
 
 MAX_GROUPS = 1000
-UNVERIFIED, OTHERS = "(name withheld)", "(others)"
+UNVERIFIED = "(name withheld)"
+OTHERS = "(others)"
 DAMAGE = frozenset({"XX001", "XX002", "58030", "53100", "53200"})
 """Corruption, I/O errors, and a lack of space or memory."""
 

@@ -114,7 +114,8 @@ def _damage_findings(tally: LogTally) -> Iterator[Finding]:
 
 
 def _security_findings(tally: LogTally) -> Iterator[Finding]:
-    clients, roles = Counter[str](), Counter[str]()
+    clients = Counter[str]()
+    roles = Counter[str]()
     for source, group in tally.groups.items():
         if source.is_failed_login:
             clients[source.client] += group.count

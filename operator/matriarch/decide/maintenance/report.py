@@ -124,7 +124,8 @@ def bounded(tasks: Sequence[TaskResult]) -> tuple[TaskResult, ...]:
 
 def _bounded_task(task: TaskResult, entries: int) -> TaskResult:
     """Keep the worst findings, and the first and last lines. Query text is dropped, because reports are not secret."""
-    lines, findings = task.lines, sorted(task.findings, key=lambda finding: _SEVERITIES.index(finding.severity))
+    lines = task.lines
+    findings = sorted(task.findings, key=lambda finding: _SEVERITIES.index(finding.severity))
     if len(findings) > entries:
         lines += (f"Only the worst {entries} of {len(findings)} findings are listed.",)
     if len(lines) > entries + 1:

@@ -13,7 +13,8 @@ from matriarch.reports.insights import Finding, History, MetricPoint, Report, Se
 DAY = 86_400
 HISTORY_SECONDS = 31 * DAY
 MANY_ERRORS = 100  # per day
-FULL_WARNING_DAYS, FULL_CRITICAL_DAYS = 90, 14
+FULL_WARNING_DAYS = 90
+FULL_CRITICAL_DAYS = 14
 LISTED_QUERIES = 5
 
 _QUERY_FINDINGS = {"slow-query", "query-regression", "n-plus-one", "unbounded-result", "full-scan", "temporary-sort"}
@@ -88,8 +89,10 @@ def _error_log(insights: Insights, result: TaskResult) -> None:
     if not counted:
         result.log("No errors were counted. Only the monitor of a PostgreSQL cluster counts them.", "skipped")
         return
-    step, since = insights.history.step_seconds, insights.report.time - DAY
-    recent, earlier = [p for p in counted if p.time > since], [p for p in counted if p.time <= since]
+    step = insights.history.step_seconds
+    since = insights.report.time - DAY
+    recent = [p for p in counted if p.time > since]
+    earlier = [p for p in counted if p.time <= since]
 
     def total(point: MetricPoint, count: int | None, rate: float | None) -> float:
         """An older monitor has recorded only the rate."""

@@ -152,7 +152,8 @@ def _stop_application(facts: MigrationFacts, run: Run) -> MigrationPlan:
 
 
 def _backup(facts: MigrationFacts, run: Run) -> MigrationPlan:
-    backup, awaited = facts.backup, await_backup(facts.backup)
+    backup = facts.backup
+    awaited = await_backup(facts.backup)
     if awaited.state is WaitState.ABSENT:
         return _stay(run, Action.CREATE_BACKUP)
     if awaited.state is WaitState.RUNNING:
@@ -173,7 +174,8 @@ def _rehearse(facts: MigrationFacts, run: Run) -> MigrationPlan:
 
 
 def _deploy(facts: MigrationFacts, run: Run) -> MigrationPlan:
-    job, result = facts.job, facts.result
+    job = facts.job
+    result = facts.result
     if job is None and not run.created:
         if facts.other_operation is not None:
             return MigrationPlan(
@@ -236,7 +238,8 @@ def _start_application(facts: MigrationFacts, run: Run) -> MigrationPlan:
 
 def _inspect(facts: MigrationFacts, run: Run) -> MigrationPlan:
     assert run.error is not None
-    job, result = facts.job, facts.result
+    job = facts.job
+    result = facts.result
     if run.revision != facts.revision or not facts.cluster_exists or facts.refused is not None:
         return _finish(facts, run)
     if job is None:

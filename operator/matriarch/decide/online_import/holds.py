@@ -31,7 +31,9 @@ def is_finished(resource: Object) -> bool:
 def hold(imports: Iterable[Object], cluster: str, *, only_if_closed: bool = False) -> Verdict | None:
     """Return why work on the cluster must wait, or None."""
     for resource in imports:
-        side, name, status = side_of(resource, cluster), resource["metadata"]["name"], status_of(resource)
+        side = side_of(resource, cluster)
+        name = resource["metadata"]["name"]
+        status = status_of(resource)
         has_started = status.get("phase", "NotStarted") != "NotStarted"
         writable = status.get("writable") if has_started else "source"
         if side is None:
@@ -63,7 +65,8 @@ def cluster_condition(imports: Iterable[Object], cluster: str) -> list[Condition
     for resource in sorted(imports, key=_rank):
         stored = {each["type"]: each for each in status_of(resource).get("conditions") or ()}
         if "Ready" in stored and hold([resource], cluster):
-            ready, side = stored["Ready"], side_of(resource, cluster)
+            ready = stored["Ready"]
+            side = side_of(resource, cluster)
             message = f"This cluster is the {side} of Import {resource['metadata']['name']}. {ready['message']}"
             return [Condition(CONDITION, "False" if "Stalled" in stored else "True", ready["reason"], message)]
     return []

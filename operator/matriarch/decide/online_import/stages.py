@@ -51,7 +51,8 @@ class ImportFacts:
 
 def next_step(facts: ImportFacts) -> ImportStep | Verdict:
     """Return the step to run, or the verdict if there is none."""
-    stage, phase = facts.stage, facts.phase
+    stage = facts.stage
+    phase = facts.phase
     if phase == "Finished" or (stage == DELETED and phase in ("CutOver", "RollingBack", "RolledBack")):
         return "finish"
     if stage == DELETED:

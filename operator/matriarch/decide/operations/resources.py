@@ -83,7 +83,8 @@ def operations_of(resources: Iterable[Object], now: datetime) -> tuple[Operation
     }
     found: list[Operation] = []
     for each in resources:
-        metadata, status = each["metadata"], each.get("status") or {}
+        metadata = each["metadata"]
+        status = each.get("status") or {}
         if not metadata.get("deletionTimestamp") and status.get("phase") not in (Phase.COMPLETE, Phase.FAILED):
             conditions = {condition["type"]: condition for condition in status.get("conditions") or ()}
             found += readers[each["kind"]](_Resource(metadata["name"], metadata, each["spec"], status, conditions, now))
@@ -160,7 +161,8 @@ def _maintenance(schedule: _Resource) -> Iterator[Operation]:
 
 
 def _cluster(cluster: _Resource) -> Iterator[Operation]:
-    name, status = cluster.name, cluster.status
+    name = cluster.name
+    status = cluster.status
     if cluster.spec.get("hibernate") and "Hibernated" in cluster.conditions:
         yield Operation(HIBERNATION, name)
     if (upgrade := status.get("majorUpgrade") or {}).get("phase") == Phase.RUNNING:

@@ -46,8 +46,10 @@ def data_loss(plan: Plan, results: Sequence[StepResult]) -> Measure:
 
 def restore_loss(restore: Mapping[str, Any]) -> int | None:
     """Return the period, up to the creation of a complete Restore, whose writes the restored data may lack."""
-    status, target = restore["status"], restore["spec"].get("recoveryTarget") or {}
-    created, recovered = datetime.fromisoformat(restore["metadata"]["creationTimestamp"]), status.get("recovered") or {}
+    status = restore["status"]
+    target = restore["spec"].get("recoveryTarget") or {}
+    created = datetime.fromisoformat(restore["metadata"]["creationTimestamp"])
+    recovered = status.get("recovered") or {}
     if target.get("to") == "latest" and status.get("sourceWal"):
         return 0  # the source confirmed that the archive had all its commits
     if not target or "to" in target:

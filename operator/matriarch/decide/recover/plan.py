@@ -24,7 +24,8 @@ class _Draft:
 def plan_recovery(request: Request, diagnosis: Diagnosis) -> Plan:
     """Return the plan, which has no steps if there is nothing to recover. Raise Refused if the scenario cannot help."""
     _check(request, diagnosis)
-    cluster, draft = diagnosis.cluster, _Draft()
+    cluster = diagnosis.cluster
+    draft = _Draft()
     if request.scenario is Scenario.SITE and cluster is not None:
         if cluster.replica_of and (request.restore_spec or request.copy_name or request.backup):
             raise Refused("A replica cluster is promoted. Omit --restore-file, --backup and --as.", reason="Usage")
@@ -52,7 +53,8 @@ def plan_recovery(request: Request, diagnosis: Diagnosis) -> Plan:
 
 
 def _check(request: Request, diagnosis: Diagnosis) -> None:
-    name, cluster = request.cluster, diagnosis.cluster
+    name = request.cluster
+    cluster = diagnosis.cluster
     if request.before is not None and request.before > diagnosis.now:
         raise Refused(f"--before {request.before.isoformat()} is in the future. Check its time zone.", reason="Usage")
     sqlite = cluster.sqlite if cluster is not None else any(backup.sqlite for backup in diagnosis.backups)
@@ -98,7 +100,8 @@ def _summary(name: str, cluster: Cluster | None) -> str:
 
 def _restore(request: Request, diagnosis: Diagnosis, draft: _Draft) -> str:
     """Add a Restore, and return the name of the cluster that it fills."""
-    step, cluster = restore_step(request, diagnosis), diagnosis.cluster
+    step = restore_step(request, diagnosis)
+    cluster = diagnosis.cluster
     draft.steps.append(step)
     if "recoveryTarget" not in step.details["spec"]:
         draft.warnings.append("No archived changes are replayed, so all writes after the backup are lost.")
@@ -136,7 +139,8 @@ def _corruption(request: Request, diagnosis: Diagnosis, cluster: Cluster, draft:
 
 
 def _hardware(request: Request, diagnosis: Diagnosis, cluster: Cluster, draft: _Draft) -> None:
-    name, known = request.cluster, [instance.name for instance in cluster.instances]
+    name = request.cluster
+    known = [instance.name for instance in cluster.instances]
     if unknown := [each for each in request.failed_instances if each not in known]:
         raise Refused(f"{name} has no instance {unknown[0]}. Its instances are: {', '.join(known)}.", reason="NotFound")
     failed = [each for each in cluster.instances if each.hardware_fault or each.name in request.failed_instances]
@@ -180,7 +184,8 @@ def _replace_primary(name: str, cluster: Cluster, survivors: list[Instance], dra
 
 
 def _ransomware(request: Request, diagnosis: Diagnosis, draft: _Draft) -> None:
-    name, cluster = request.cluster, diagnosis.cluster
+    name = request.cluster
+    cluster = diagnosis.cluster
     if request.before is None:
         raise Refused("Give --before TIME, the earliest time at which the attack may have begun.", reason="Usage")
     draft.steps.append(Step(Action.KEEP_BACKUPS, name))

@@ -70,7 +70,8 @@ def _from_file(request: Request) -> dict[str, Any]:
 
 def _from_backups(request: Request, diagnosis: Diagnosis) -> dict[str, Any]:
     """Prefer a backup from which archived changes can be replayed, because that loses the least."""
-    cluster, before = diagnosis.cluster, request.before
+    cluster = diagnosis.cluster
+    before = request.before
     backups = sorted(diagnosis.backups, key=lambda backup: (backup.finished, backup.name))
     if request.backup is not None:
         backups = [backup for backup in backups if backup.name == request.backup]

@@ -115,11 +115,14 @@ class DrillPlan:
 
 def plan_drill(facts: DrillFacts) -> DrillPlan:
     """Plan the drills of one schedule at `facts.now`."""
-    begin, ended = None, None
-    last_run, handled = facts.last_run, facts.handled
+    begin = None
+    ended = None
+    last_run = facts.last_run
+    handled = facts.handled
     # A newly configured drill schedule starts counting now.
     cron = plan_cron(facts, after=[facts.since or facts.now]) if facts.asked else CronPlan()
-    due, next_run = cron.due, cron.next_run
+    due = cron.due
+    next_run = cron.next_run
     if facts.active is not None:
         ended = _ended(facts, facts.active)
     elif due is not None or _requested(facts):
@@ -179,7 +182,8 @@ def _ended(facts: DrillFacts, active: ActiveDrill) -> FinishedDrill | None:
 
 
 def _outcome(facts: DrillFacts, active: ActiveDrill) -> tuple[bool, str, str] | None:
-    job, result = facts.job, facts.result
+    job = facts.job
+    result = facts.result
     if job is None:
         if active.seen:
             return False, "JobVanished", "The drill's Job was deleted before its result was read."

@@ -37,7 +37,8 @@ def unchanged(facts: RestoreFacts) -> str:
 
 def stop(facts: RestoreFacts) -> RestorePlan:
     """Put a hold in the cluster's Lease, then wait until all instances have stopped."""
-    hold, name = facts.hold, facts.target_name
+    hold = facts.hold
+    name = facts.target_name
     overdue = late(facts, STOP_WITHIN)
     if hold is None or not hold.system:
         if overdue:
@@ -86,7 +87,8 @@ def check_free_space(facts: RestoreFacts) -> RestorePlan | None:
     The size of a restored logical backup is only an estimate. If that is too low, the Job notices that the volume is
     filling up.
     """
-    result, hold = facts.work.result, facts.hold
+    result = facts.work.result
+    hold = facts.hold
     if not facts.mode.in_place or result is None or hold is None or facts.room is None:
         return None
     if facts.room >= result.least:
@@ -139,7 +141,9 @@ def _hold_lost(facts: RestoreFacts, hold: HoldFacts, step: Step) -> RestorePlan:
 
 def start(facts: RestoreFacts) -> RestorePlan:
     """Make the restored data authoritative, and wait until the cluster accepts writes."""
-    hold, name, target = facts.hold, facts.target_name, facts.target
+    hold = facts.hold
+    name = facts.target_name
+    target = facts.target
     counts = hold is not None and ((hold.restore == facts.uid and hold.lifted) or hold.system == facts.system)
     if (lost := target_lost(facts, Step.START)) is not None:
         if not counts:

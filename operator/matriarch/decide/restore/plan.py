@@ -264,7 +264,8 @@ def _safety(facts: RestoreFacts) -> RestorePlan:
         return done(facts, Step.SAFETY)
     if facts.safety is None:
         return in_progress(facts, Step.SAFETY, verdict, create_safety=True, again=timedelta(seconds=5))
-    backup, remark = await_backup(facts.safety), suspect(facts)
+    backup = await_backup(facts.safety)
+    remark = suspect(facts)
     if backup.state is WaitState.SUCCEEDED or remark:
         return done(facts, Step.SAFETY, remark=remark)
     if backup.state is WaitState.FAILED:
@@ -287,7 +288,8 @@ def _safety(facts: RestoreFacts) -> RestorePlan:
 
 
 def _prepare(facts: RestoreFacts) -> RestorePlan:
-    hold, name = facts.hold, facts.target_name
+    hold = facts.hold
+    name = facts.target_name
     if hold is not None and hold.restore != facts.uid:
         message = (
             f"The Lease {name} is not waiting for this Restore, so the cluster may hold other data. Nothing "
@@ -312,7 +314,9 @@ def _prepare(facts: RestoreFacts) -> RestorePlan:
 def _start(facts: RestoreFacts) -> RestorePlan:
     if (lost := target_lost(facts, Step.START)) is not None:
         return lost
-    hold, name, target = facts.hold, facts.target_name, facts.target
+    hold = facts.hold
+    name = facts.target_name
+    target = facts.target
     assert target is not None
     verdict = Verdict.working("WaitingForCluster", f"DatabaseCluster {name} is starting on the restored data.")
     if hold is not None and hold.restore == facts.uid and not hold.lifted:

@@ -96,7 +96,9 @@ def recovery(
     stored = {(s.timeline, s.start // SEGMENT_SIZE): s.stored for s in segments}
     bases = sorted(backups, key=lambda b: (b.finished, b.id))
     timelines = sorted({t for t, _ in stored} | set(histories))
-    reaches, gaps, reached = [], [], {b.timeline for b in bases}
+    reaches = []
+    gaps = []
+    reached = {b.timeline for b in bases}
     for base in bases:
         for timeline in sorted({base.timeline, *timelines}):
             line_of = histories.get(timeline, ())
@@ -175,14 +177,17 @@ def reach(
     limit = max((n for t, n in stored if t == timeline), default=-1)
     if timeline != base.timeline:
         limit = max(limit, begins[-1][1])  # without WAL of its own, the timeline's first segment is missing
-    number, last, last_time = base.stop // SEGMENT_SIZE, base.stop, base.finished
+    number = base.stop // SEGMENT_SIZE
+    last = base.stop
+    last_time = base.finished
     last_segment = None
     while number <= limit:
         at = (timeline_at(begins, number), number)
         found = stored.get(at)
         if found is None or at in damaged:
             break
-        last, last_time = max(last, (number + 1) * SEGMENT_SIZE), max(last_time, found)
+        last = max(last, (number + 1) * SEGMENT_SIZE)
+        last_time = max(last_time, found)
         last_segment = at
         number += 1
     return RecoveryRange(
@@ -207,7 +212,8 @@ def _gap(
 ) -> str:
     if number > limit:
         return ""
-    lacking, words = [], set()
+    lacking = []
+    words = set()
     for n in range(number, limit + 1):
         at = (timeline_at(begins, n), n)
         if at in stored and at not in damaged:

@@ -47,7 +47,8 @@ def unknown_outcome_message(facts: RestoreFacts) -> str:
 
 def plan_job_step(facts: RestoreFacts, step: Step, what: str, *, after: str, repeatable: bool) -> RestorePlan:
     """Plan a step that one Job carries out. `repeatable` means that running the Job a second time is harmless."""
-    work, job = facts.work, facts.work.job
+    work = facts.work
+    job = facts.work.job
     reason = "Verifying" if step is Step.VERIFY else "Restoring"
     working = Verdict.working(reason, f"The {what} Job is running.")
     if work.result is not None and work.result.ok and work.noted:

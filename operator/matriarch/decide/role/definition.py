@@ -59,7 +59,8 @@ def membership_changes(desired: DesiredRole, roles: Roles) -> list[Change]:
 
 def reachable_roles(groups: frozenset[str], roles: Roles) -> set[str]:
     """Return the existing roles that a member of `groups` belongs to, directly or not."""
-    found, pending = set(), list(groups)
+    found = set()
+    pending = list(groups)
     while pending:
         if (name := pending.pop()) in roles and name not in found:
             found.add(name)

@@ -51,7 +51,8 @@ def privilege_changes(desired: DesiredRole, catalog: DatabaseCatalog) -> list[Ch
             held[partition] = present.get(partition, _NONE) | copied
     batches: dict[tuple[str, str, str], list[Target]] = defaultdict(list)
     for target in {*wanted, *held}:
-        has, needs = held.get(target, _NONE), wanted[target]
+        has = held.get(target, _NONE)
+        needs = wanted[target]
         for verb, privileges in (("REVOKE", has - needs), ("GRANT", needs - has)):
             if privileges:
                 batches[verb, ", ".join(sorted(privileges)), target.kind].append(target)

@@ -45,7 +45,8 @@ def network_findings(cluster: str, pods: Sequence[Object], policies: Sequence[Ob
 
 def _selects(selector: Object, labels: Mapping[str, str]) -> bool:
     for expression in selector.get("matchExpressions") or ():
-        key, operator = expression["key"], expression["operator"]
+        key = expression["key"]
+        operator = expression["operator"]
         found = labels.get(key) in (expression.get("values") or ()) if operator in ("In", "NotIn") else key in labels
         if found != (operator in ("In", "Exists")):
             return False

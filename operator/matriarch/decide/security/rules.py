@@ -49,7 +49,8 @@ def audit_objects(facts: SecurityFacts) -> Audit:
 
 def _unencrypted_storage(facts: SecurityFacts, notes: list[str]) -> Iterator[Finding]:
     for storage_class in facts.storage_classes:
-        name, provisioner = storage_class["metadata"]["name"], storage_class["provisioner"]
+        name = storage_class["metadata"]["name"]
+        provisioner = storage_class["provisioner"]
         parameters = {key.lower(): value.lower() for key, value in (storage_class.get("parameters") or {}).items()}
         known = next((key for suffix, key in _ENCRYPTION_PARAMETERS.items() if provisioner.endswith(suffix)), None)
         key = known or "encrypted"
@@ -71,13 +72,15 @@ def _unencrypted_storage(facts: SecurityFacts, notes: list[str]) -> Iterator[Fin
 def _unprotected_tables(facts: SecurityFacts) -> Iterator[Finding]:
     for database in facts.databases:
         if fault := protection_fault(database):
-            name, title = database["metadata"]["name"], fault.message.rstrip(".")
+            name = database["metadata"]["name"]
+            title = fault.message.rstrip(".")
             fix = "Correct the Database's spec, or deploy the migration that creates what it names."
             yield Finding("unprotected-table", "critical", name, title, fix, {"reason": fault.reason})
 
 
 def _unencrypted_backups(facts: SecurityFacts) -> Iterator[Finding]:
-    settings, cluster = facts.cluster["spec"].get("backup") or {}, facts.cluster["metadata"]["name"]
+    settings = facts.cluster["spec"].get("backup") or {}
+    cluster = facts.cluster["metadata"]["name"]
     for store in settings.get("stores") or ():
         if (store.get("encryption") or settings.get("encryption") or {}).get("disabled"):
             title = f"New backups of {cluster} in the store {store['name']} are not encrypted"
@@ -124,7 +127,8 @@ def _last_written(metadata: Object) -> datetime:
 
 
 def _superuser_jobs(facts: SecurityFacts) -> Iterator[Finding]:
-    name, spec = facts.cluster["metadata"]["name"], facts.cluster["spec"]
+    name = facts.cluster["metadata"]["name"]
+    spec = facts.cluster["spec"]
     extensions = {each["name"] for database in facts.databases for each in database["spec"].get("extensions") or ()}
     installed = decode_uses(annotations_of(facts.cluster).get(PRELOADED_FOR))
     extensions |= {use.extension for use in installed}
@@ -150,7 +154,8 @@ def _failed_logins(facts: SecurityFacts) -> Iterator[Finding]:
 
 
 def _outdated_image(facts: SecurityFacts) -> Iterator[Finding]:
-    name, pinned = facts.cluster["metadata"]["name"], facts.cluster["spec"].get("image")
+    name = facts.cluster["metadata"]["name"]
+    pinned = facts.cluster["spec"].get("image")
     if pinned and pinned != facts.operator_image:
         yield Finding(
             "pinned-image",

@@ -17,14 +17,17 @@ _DNS_NAME = re.compile(r"([a-z0-9]([-a-z0-9]*[a-z0-9])?\.)+[a-z]([-a-z0-9]*[a-z0
 
 def plan_switchover(request: Request, diagnosis: Diagnosis) -> Plan:
     """Plan a move that loses no writes. Whatever could block the promotion is refused before writes stop."""
-    name, cluster, peer = request.cluster, _replica_cluster(request, diagnosis), diagnosis.peer
+    name = request.cluster
+    cluster = _replica_cluster(request, diagnosis)
+    peer = diagnosis.peer
     if peer is None or peer.cluster is None:
         raise Refused(
             f"{_describe(peer)} Check --from, --from-context and --from-namespace. If that site is lost, use "
             "`matriarch site failover`.",
             reason="SourceUnavailable",
         )
-    source, old = peer.cluster, peer.address.name
+    source = peer.cluster
+    old = peer.address.name
     _require_same_data(name, cluster, peer)
     if not source.has_source or not peer.trusts_successor:
         raise Refused(
@@ -60,7 +63,9 @@ def plan_switchover(request: Request, diagnosis: Diagnosis) -> Plan:
 
 def plan_failover(request: Request, diagnosis: Diagnosis) -> Plan:
     """Plan a forced promotion. It is refused while there is evidence that the first site works."""
-    name, cluster, peer = request.cluster, _replica_cluster(request, diagnosis), diagnosis.peer
+    name = request.cluster
+    cluster = _replica_cluster(request, diagnosis)
+    peer = diagnosis.peer
     source = peer.cluster if peer is not None else None
     if cluster.streaming or (source is not None and source.available):
         evidence = f"{name} still streams from {cluster.replica_of}." if cluster.streaming else _describe(peer)
@@ -91,7 +96,8 @@ def plan_failover(request: Request, diagnosis: Diagnosis) -> Plan:
 
 
 def _replica_cluster(request: Request, diagnosis: Diagnosis) -> Cluster:
-    name, cluster = request.cluster, diagnosis.cluster
+    name = request.cluster
+    cluster = diagnosis.cluster
     if cluster is None:
         raise Refused(
             f"There is no DatabaseCluster {name} here. Without a replica cluster, use `matriarch recover --scenario "

@@ -74,7 +74,8 @@ def plan_cluster(facts: SqliteFacts) -> SqlitePlan:
     """Return the next actions and the cluster's readiness."""
     if (obstacle := _obstacle(facts)) is not None:
         return SqlitePlan(verdict=obstacle, manage=False)
-    claim, pod = facts.claim, facts.pod
+    claim = facts.claim
+    pod = facts.pod
     stoppable = pod is not None and not pod.terminating
     if facts.awaits_volume and storage_class.has_wrong_class(claim, pod, facts.storage_class):
         verdict = Verdict.working("Creating", "Recreating the PVC with the corrected storage class.")
@@ -110,12 +111,14 @@ def plan_cluster(facts: SqliteFacts) -> SqlitePlan:
 
 
 def is_pod_ready(facts: SqliteFacts) -> bool:
-    pod, report = facts.pod, facts.report
+    pod = facts.pod
+    report = facts.report
     return pod is not None and pod.ready and not pod.terminating and (report is None or report.fault is None)
 
 
 def _obstacle(facts: SqliteFacts) -> Verdict | None:
-    name, claim = facts.instance, facts.claim
+    name = facts.instance
+    claim = facts.claim
     if facts.refusals:
         return Verdict.stalled("InvalidSpec", "; ".join(facts.refusals))
     if facts.taken:
@@ -144,7 +147,8 @@ def _obstacle(facts: SqliteFacts) -> Verdict | None:
 
 def availability(facts: SqliteFacts) -> Verdict:
     """Return READY if the database accepts writes, or else the reason why that is not known to be so."""
-    report, pod = facts.report, facts.pod
+    report = facts.report
+    pod = facts.pod
     if report is not None and report.free_bytes < FULL_BELOW:
         message = f"The volume {facts.instance} is full, so writes fail. Raise spec.storage.size."
         return _growing(facts) or Verdict.stalled("VolumeFull", message)
@@ -180,7 +184,8 @@ def cluster_conditions(facts: SqliteFacts, verdict: Verdict) -> list[Condition]:
     """Return the cluster's conditions, except those of the backup reconciler."""
     if facts.hibernates:
         return hibernation_conditions(verdict, stopped=facts.pod is None)
-    found, report = readiness_conditions(verdict), facts.report
+    found = readiness_conditions(verdict)
+    report = facts.report
     available = availability(facts)
     if available.standing is Readiness.READY:
         found.append(Condition("Available", "True", "PrimaryServes", f"{facts.instance} accepts writes."))

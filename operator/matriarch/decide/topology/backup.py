@@ -58,7 +58,8 @@ def is_archived(segment: str, last_archived: str | None) -> bool:
 
 def spec_to_restore(cluster: Mapping[str, Any], members: Collection[str]) -> str:
     """Return the cluster's spec as JSON, with its engine, and with enough shards for these members."""
-    spec, engine = cluster["spec"], cluster["status"]["topology"].get("engine")
+    spec = cluster["spec"]
+    engine = cluster["status"]["topology"].get("engine")
     if COORDINATOR in members:
         shards = max((int(name[1:]) for name in members if name != COORDINATOR), default=1)
         sharded = {**spec["replication"].get("sharded", {}), "engine": engine, "shards": shards}

@@ -19,7 +19,8 @@ def is_running(run: Mapping[str, Any] | None) -> bool:
 
 def consistency(cluster: str, status: Mapping[str, Any], schedule_error: str | None) -> Condition | None:
     """Return the condition, or None before the first comparison. A finding stays until a comparison clears it."""
-    result, run = status.get("result") or {}, status.get("run") or {}
+    result = status.get("result") or {}
+    run = status.get("run") or {}
     if result.get("divergentTables"):
         message = (
             f"The writers differ in {result['divergentRows']} rows of {result['divergentTables']} tables. See "

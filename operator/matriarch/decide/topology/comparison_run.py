@@ -137,7 +137,8 @@ def _enter_job_step(run: ComparisonState) -> ComparisonPlan:
 
 
 def _job_step(run: ComparisonState, facts: ComparisonFacts) -> ComparisonPlan:
-    now, name = facts.now, facts.job_name
+    now = facts.now
+    name = facts.job_name
     if facts.job is None:
         if run.job is not None:
             return fail_comparison(run, now, "JobDeleted", f"Job {name} was deleted before its result was read.")

@@ -58,7 +58,8 @@ def predict_with_interval(series: Values, steps: int, *, accumulates: bool) -> P
         return np.asarray(np.abs(actual - [method(series[:origin], DAY) for origin in origins]))
 
     methods = GROWTH_METHODS if accumulates else LEVEL_METHODS
-    errors, first = {name: errors_of(method) for name, method in methods.items()}, next(iter(methods))
+    errors = {name: errors_of(method) for name, method in methods.items()}
+    first = next(iter(methods))
     means = {name: float(np.nanmean(each)) for name, each in errors.items()}
     best = min(means, key=lambda name: means[name] * (1 if name == first else _REQUIRED_LEAD))
     backtest = Backtest(len(origins), means[best], float(np.nanmean(errors_of(baselines.straight_line))), best)

@@ -52,7 +52,9 @@ def _repeat_changes(series: Values, changes: Values, steps: int) -> Values:
 def _median_cycle(series: Values, period: int) -> Values:
     """Return the median at each step of the next cycle. A step without samples gets the median of all."""
     cycles = np.concatenate((np.full(-len(series) % period, np.nan), series)).reshape(-1, period)
-    ordered, counts, phases = np.sort(cycles, axis=0), np.isfinite(cycles).sum(axis=0), np.arange(period)
+    ordered = np.sort(cycles, axis=0)
+    counts = np.isfinite(cycles).sum(axis=0)
+    phases = np.arange(period)
     medians = (ordered[(counts - 1) // 2, phases] + ordered[counts // 2, phases]) / 2  # NaN is sorted last
     return np.where(counts > 0, medians, _median(series))
 

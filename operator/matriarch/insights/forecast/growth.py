@@ -64,7 +64,8 @@ def justified_daily_growth(samples: Samples, predicted: float) -> float:
 
 
 def _growth_within(samples: Samples, window: int, limit: float | None) -> Growth | None:
-    third, current = window / 3, samples.values[0]
+    third = window / 3
+    current = samples.values[0]
     if not all(samples.between(part * third, (part + 1) * third) for part in range(3)):
         return None
     rates = [samples.rate(part * third, third) for part in range(3)]
@@ -94,8 +95,11 @@ def _is_routine(samples: Samples, window: int, rate: float) -> bool:
 
 def _was_freed_before(samples: Samples, window: int, limit: float | None) -> bool:
     """Whether the same space was taken and freed twice in the last 12 hours, without nearly reaching the limit."""
-    start, current, earlier = samples.at(window), samples.values[0], samples.between(window, 12 * HOUR)
-    low, high = start + (current - start) / 3, current - (current - start) / 3
+    start = samples.at(window)
+    current = samples.values[0]
+    earlier = samples.between(window, 12 * HOUR)
+    low = start + (current - start) / 3
+    high = current - (current - start) / 3
     peaks = sum(is_high for is_high, _ in itertools.groupby(v >= high for v in earlier if not low < v < high))
     return peaks >= 2 and (limit is None or max(earlier) < 0.95 * limit)
 

@@ -63,7 +63,8 @@ def _fit_cycles(series: Values, known: Indexes, length: int, *, has_jumps: bool)
         columns += [wave(harmonic * angle) for harmonic in _WEEKLY_HARMONICS for wave in (np.sin, np.cos)]
     basis = np.column_stack(columns).astype(float)
     spread = np.sqrt(np.diff(known))  # A change across a gap is less certain.
-    design, changes = np.diff(basis[known], axis=0) / spread[:, None], np.diff(series[known]) / spread
+    design = np.diff(basis[known], axis=0) / spread[:, None]
+    changes = np.diff(series[known]) / spread
     tiny = 1e-3 * np.abs(changes).mean() + 1e-9
 
     def solve(weights: Values) -> Values:
@@ -88,12 +89,14 @@ def _extrapolate(values: Values, steps: int) -> Values:
     """Apply Holt's method, with the smoothing factors that predicted half a day ahead best."""
     alpha, beta = _SMOOTHING
     slope, intercept = np.polyfit(np.arange(len(values)), values, 1)
-    level, trend = np.full(len(alpha), intercept - slope), np.full(len(alpha), slope)
+    level = np.full(len(alpha), intercept - slope)
+    trend = np.full(len(alpha), slope)
     lead = DAY // 2
     ahead = np.empty((len(values), len(alpha)))
     for step, value in enumerate(values):
         correction = alpha * (value - level - trend)
-        level, trend = level + trend + correction, trend + beta * correction
+        level = level + trend + correction
+        trend = trend + beta * correction
         ahead[step] = level + lead * trend
     best = np.abs(ahead[:-lead] - values[lead:, None])[-WEEK:].mean(axis=0).argmin()
     return np.asarray(level[best] + trend[best] * np.arange(1, steps + 1))
@@ -119,12 +122,15 @@ def _continue_jumps(jumps: list[Jump], smooth: Values, now: int) -> Values:
     jumps = [jump for jump in jumps if abs(jump.size) >= large / 4]
     if len(jumps) < (3 if jumps[0].size > 0 else 2):  # Two imports are no reason to warn of a third.
         return none
-    steps, sizes = np.array([jump.step for jump in jumps]), np.array([jump.size for jump in jumps])
+    steps = np.array([jump.step for jump in jumps])
+    sizes = np.array([jump.size for jump in jumps])
     # A scheduled job recurs after some time, and autovacuum after some growth. The more regular measure is used.
-    clock, growth = np.arange(len(smooth), dtype=float), np.maximum.accumulate(smooth)
+    clock = np.arange(len(smooth), dtype=float)
+    growth = np.maximum.accumulate(smooth)
     if _irregularity(growth[steps]) < _irregularity(clock[steps]):
         clock = growth
-    intervals, elapsed = np.diff(clock[steps]), clock[now - 1 :] - clock[steps[-1]]
+    intervals = np.diff(clock[steps])
+    elapsed = clock[now - 1 :] - clock[steps[-1]]
     if elapsed[0] > 1.5 * intervals.max():
         return none  # They have stopped, as when an old transaction blocks vacuum.
     random = np.random.default_rng(0)

@@ -19,13 +19,15 @@ _NEGLIGIBLE = 0.01  # of what is left until the limit, per day
 
 def project(series: Series, now: float, growth: Growth | None = None) -> Forecast | None:
     """Look twice as far ahead as there are samples. Return None if the model cannot be back-tested."""
-    first, present = min(series.values), int(now // STEP_SECONDS)
+    first = min(series.values)
+    present = int(now // STEP_SECONDS)
     observed = np.array([series.values.get(step, np.nan) for step in range(first, present + 1)], dtype=float)
     steps = 2 * len(series.values)
     prediction = predict_with_interval(observed, steps, accumulates=series.resource != "connections")
     if prediction is None:
         return None
-    current, ceiling = float(observed[-1]), series.ceiling or math.inf
+    current = float(observed[-1])
+    ceiling = series.ceiling or math.inf
     lead = STEP_SECONDS * np.arange(1.0, steps + 1)
     values = highest = _without_ended_growth(series, prediction.values, current)
     if growth is not None:

@@ -16,7 +16,9 @@ from matriarch.reports.insights import Finding, worst_first
 def build_forecasts(store: HistoryStore, instance: str, now: float) -> Forecasts:
     all_series = list(read_series(store, instance, now))
     notes = [] if all_series else [f"There are no forecasts, because {instance} has no sample in the last hour."]
-    forecasts, findings, volume_growth = [], [], None
+    forecasts = []
+    findings = []
+    volume_growth = None
     for series in all_series:
         growth = current_growth(series.samples, series.limit) if series.samples else None
         forecast = _forecast(series, now, growth)

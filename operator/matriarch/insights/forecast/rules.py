@@ -81,7 +81,8 @@ def forecast_finding(forecast: Forecast) -> Finding | None:
 
 def volume_growth_finding(instance: str, used: float, size: float, growth: Growth) -> Finding | None:
     """Report a volume that its current growth fills within a day."""
-    seconds, rule = growth.limit_seconds, _RULES["disk"]
+    seconds = growth.limit_seconds
+    rule = _RULES["disk"]
     if seconds is None:
         return None
     is_critical = seconds <= max(CRITICAL_GROWTH_SECONDS, growth.lasted_seconds)
@@ -108,10 +109,12 @@ def _when(seconds: float) -> str:
 def anomaly_finding(anomaly: Anomaly) -> Finding:
     if anomaly.metric == "latency":
         title = f"Queries on {anomaly.instance} take much longer than is usual at this time of day"
-        fix, unit = "`matriarch insights` shows slow queries, regressions and blocking sessions.", "Ms"
+        fix = "`matriarch insights` shows slow queries, regressions and blocking sessions."
+        unit = "Ms"
     else:
         title = f"Clients of {anomaly.instance} get many more errors than is usual at this time of day"
-        fix, unit = "`matriarch logs` shows the errors. Check the latest deployment or migration.", "PerSecond"
+        fix = "`matriarch logs` shows the errors. Check the latest deployment or migration."
+        unit = "PerSecond"
     evidence = {"current": anomaly.value, "usual": anomaly.usual, "threshold": anomaly.threshold}
     return Finding(
         f"{anomaly.metric}-anomaly",

@@ -40,7 +40,8 @@ def read_series(store: HistoryStore, instance: str, now: float) -> Iterator[Seri
     """
     periods = (_RECENT_SECONDS, 3 * HOUR, DAY, 5 * DAY, RETENTION_SECONDS)
     histories = [store.metrics(seconds, now) for seconds in periods]
-    points, recent = histories[-1].points, histories[0].points
+    points = histories[-1].points
+    recent = histories[0].points
     latest = next((point for point in reversed(recent) if point.instance == instance), None)
     if latest is None:
         return
@@ -53,7 +54,8 @@ def read_series(store: HistoryStore, instance: str, now: float) -> Iterator[Seri
     def accumulating(
         resource: Resource, read: _Read, current: float, limit: float | None, ceiling: float | None = None
     ) -> Series:
-        subject, values = instance if resource == "disk" else "server", until_now(_by_step(points, read), current)
+        subject = instance if resource == "disk" else "server"
+        values = until_now(_by_step(points, read), current)
         return Series(resource, subject, values, limit, ceiling, samples=_finest(histories, read))
 
     def own(read: _Read) -> _Read:
@@ -85,7 +87,8 @@ def _finest(histories: Sequence[History], read: _Read) -> Samples:
     """Take each period from the first history that has it. A step's mean stands at its middle."""
     values: dict[float, float] = {}
     for history in histories:
-        seconds, covered_from = history.step_seconds, min(values, default=math.inf)
+        seconds = history.step_seconds
+        covered_from = min(values, default=math.inf)
         for step, value in _by_step(history.points, read, seconds).items():
             if (step + 1) * seconds <= covered_from:
                 values[(step + 0.5) * seconds] = value
@@ -110,7 +113,8 @@ def _most_urgent(sequences: dict[Key, dict[int, Usage]], since: float) -> list[t
     """Choose the sequences that grew most relative to what they have left."""
 
     def urgency(usages: dict[int, Usage]) -> float:
-        first, last = usages[min(usages)], usages[max(usages)]
+        first = usages[min(usages)]
+        last = usages[max(usages)]
         return (last.used - first.used) / max(last.limit - last.used, 1)
 
     growing = [(key, usages) for key, usages in sequences.items() if max(usages) >= since and urgency(usages) > 0]

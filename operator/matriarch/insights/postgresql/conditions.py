@@ -84,7 +84,8 @@ def orderings(plan: Plan) -> Iterator[tuple[str, list[IndexKey]]]:
     """Yield the orders in which an index would let a scan stop early: below a LIMIT, and for `min` and `max`."""
     has_limit = plan.has("Limit")
     for node in plan.nodes():
-        alias, keys = "", []
+        alias = ""
+        keys = []
         for text in node.get("Sort Key", ()) if has_limit else ():
             match = _ORDER.fullmatch(text)
             parsed = match and _parse_key(plan, _unwrap(match[1]))
@@ -111,9 +112,11 @@ def _parse(plan: Plan, condition: str, kind: ConditionKind) -> Iterator[Comparis
                 yield from _parse(plan, part, "alternative" if "OR" in parts else kind)
     elif operators:
         position, operator = operators[0]
-        left, right = " ".join(parts[:position]), " ".join(parts[position + 1 :])
+        left = " ".join(parts[:position])
+        right = " ".join(parts[position + 1 :])
         for side, relation, operand in ((left, operator, right), (right, _MIRRORED.get(operator), left)):
-            column, other = _parse_key(plan, side), _parse_key(plan, operand)
+            column = _parse_key(plan, side)
+            other = _parse_key(plan, operand)
             if relation and column and not (other and other[0] == column[0]):
                 yield Comparison(*column, relation, operand, "join" if other else kind)
     elif parts[1:] in (["IS", "NULL"], ["IS", "NOT", "NULL"]):
@@ -128,7 +131,8 @@ def _parse(plan: Plan, condition: str, kind: ConditionKind) -> Iterator[Comparis
 def _parse_key(plan: Plan, expression: str) -> tuple[str, IndexKey] | None:
     """Return the alias and the key, if all columns of the expression belong to one scan."""
     if match := _PLAIN.fullmatch(expression) or _CASE_FOLDED.fullmatch(expression):
-        column, function = match["column"], match.groupdict().get("function")
+        column = match["column"]
+        function = match.groupdict().get("function")
         alias = unquote(match["alias"])
         key = IndexKey(f"{function}({column})" if function else column, (column,))
         return (plan.aliases[alias], key) if alias in plan.aliases else None
@@ -140,7 +144,8 @@ def _parse_key(plan: Plan, expression: str) -> tuple[str, IndexKey] | None:
     ]
     if {"SubPlan", "InitPlan", "ANY", "ALL"} & set(texts):
         return None
-    aliases, columns = set(), []
+    aliases = set()
+    columns = []
     for index, text in enumerate(texts):
         if text == "." and texts[index - 2] != "::" and texts[index + 2] != "(":  # neither a type nor a function
             aliases.add(plan.aliases.get(unquote(texts[index - 1])))
@@ -166,7 +171,8 @@ def _unwrap(expression: str) -> str:
 
 def _split(expression: str) -> list[str]:
     """Split at the spaces that are outside of parentheses, brackets and quotes."""
-    parts, depth = [""], 0
+    parts = [""]
+    depth = 0
     for kind, text in tokenize(expression):
         depth += (text in ("(", "[")) - (text in (")", "]"))
         if kind == "space" and depth == 0:

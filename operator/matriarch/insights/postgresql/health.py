@@ -85,7 +85,8 @@ async def _check_database(server: Server, database: str, results: _Results) -> N
             results.findings += rules.invalid_indexes(database, await collectors.read_invalid_indexes(reader))
         with results.check("resources", "dead rows", database):
             results.findings += rules.dead_rows(database, await collectors.read_dead_rows(reader))
-        large, sequences = [], []
+        large = []
+        sequences = []
         with results.check("resources", "bloat", database):
             large = await collectors.list_large_relations(reader, rules.BLOAT_BYTES)
         with results.check("resources", "sequences", database):

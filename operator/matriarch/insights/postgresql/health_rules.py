@@ -13,13 +13,16 @@ MIB = 1 << 20
 LOCK_WAIT_SECONDS = 1.0  # as log_lock_waits with the default deadlock_timeout
 CRITICAL_LOCK_WAIT_SECONDS = 60.0
 IDLE_SECONDS = 300.0
-CONNECTION_SHARE, CRITICAL_CONNECTION_SHARE = 0.8, 0.95
+CONNECTION_SHARE = 0.8
+CRITICAL_CONNECTION_SHARE = 0.95
 AGE, CRITICAL_AGE = 500_000_000, 1_500_000_000  # PostgreSQL refuses writes shortly before 2**31
-SLOT_BYTES, SLOT_SECONDS = 256 * MIB, 3600.0
+SLOT_BYTES = 256 * MIB
+SLOT_SECONDS = 3600.0
 DEAD_ROWS, DEAD_SHARE = 10_000, 0.4  # By default, autovacuum starts at a share of 1/6.
 BLOAT_BYTES = 32 * MIB
 TABLE_BLOAT_SHARE, INDEX_BLOAT_SHARE = 0.5, 0.7  # Random inserts leave a healthy B-tree up to half empty.
-SEQUENCE_SHARE, CRITICAL_SEQUENCE_SHARE = 0.75, 0.9
+SEQUENCE_SHARE = 0.75
+CRITICAL_SEQUENCE_SHARE = 0.9
 
 _BACKUP_APPLICATIONS = ("pg_dump", "matriarch")
 
@@ -54,7 +57,8 @@ def blocking_chains(sessions: Sequence[RunningStatement]) -> Iterator[Finding]:
         if root.blocked_by:
             continue
         blocked: set[int] = set()
-        level, depth = waiters[pid], 0
+        level = waiters[pid]
+        depth = 0
         while level:
             blocked |= level
             level = {waiter for each in level for waiter in waiters.get(each, ())} - blocked
@@ -181,9 +185,11 @@ def invalid_indexes(database: str, indexes: Iterable[facts.InvalidIndex]) -> Ite
     for index in indexes:
         sql: str | None
         if index.partitioned:
-            fix, sql = "Create the index on each partition that lacks it, then ALTER INDEX ... ATTACH PARTITION.", None
+            fix = "Create the index on each partition that lacks it, then ALTER INDEX ... ATTACH PARTITION."
+            sql = None
         elif index.name.rstrip('"0123456789').endswith(("_ccnew", "_ccold")):
-            fix, sql = "An interrupted REINDEX left this copy. Drop it.", f"DROP INDEX CONCURRENTLY {index.name};"
+            fix = "An interrupted REINDEX left this copy. Drop it."
+            sql = f"DROP INDEX CONCURRENTLY {index.name};"
         else:
             fix = "A concurrent build failed. Remove the cause, such as duplicate keys, and rebuild or drop the index."
             sql = f"REINDEX INDEX CONCURRENTLY {index.name};"
@@ -248,7 +254,9 @@ def sequence_exhaustion(database: str, sequences: Iterable[facts.SequenceUse]) -
         column_high = 2 ** (8 * (each.column_bytes or 8) - 1) - (sign > 0)
         if each.cycles and high <= column_high:
             continue
-        limit, origin, last = min(high, column_high), max(low, min(sign * each.start, 0)), sign * each.last_value
+        limit = min(high, column_high)
+        origin = max(low, min(sign * each.start, 0))
+        last = sign * each.last_value
         share = min(1.0, (last - origin) / (limit - origin)) if limit > origin else 1.0
         if share < SEQUENCE_SHARE:
             continue
@@ -258,7 +266,8 @@ def sequence_exhaustion(database: str, sequences: Iterable[facts.SequenceUse]) -
             steps.append(f"ALTER SEQUENCE {each.name} AS bigint NO {'MAXVALUE' if sign > 0 else 'MINVALUE'};")
         obstacle = ""
         if column_is_full and each.dependents:  # PostgreSQL would reject the statement.
-            steps, obstacle = [], f" In the same migration, drop and create again: {each.dependents}."
+            steps = []
+            obstacle = f" In the same migration, drop and create again: {each.dependents}."
         column = f"{each.table}.{each.column}" if each.table else None
         yield Finding(
             id="sequence-exhaustion",

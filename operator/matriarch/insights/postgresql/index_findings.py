@@ -37,7 +37,8 @@ def missing_indexes(advice: Sequence[Advice]) -> list[Finding]:
 def _missing_index(advice: Advice) -> Finding:
     gains = list({gain.statement.id: gain for gain in advice.gains}.values())
     main = max(gains, key=lambda gain: gain.statement.day.total_ms)
-    calls, saved_ms = sum(gain.statement.day.calls for gain in gains), sum(gain.saved_ms for gain in gains)
+    calls = sum(gain.statement.day.calls for gain in gains)
+    saved_ms = sum(gain.saved_ms for gain in gains)
     evidence: dict[str, Value] = {
         "verified": main.cost_after is not None,
         "statements": len(gains),
@@ -46,7 +47,8 @@ def _missing_index(advice: Advice) -> Finding:
         "costBefore": round(main.cost_before, 2),
         "indexWrites": advice.index_writes,
     }
-    index, caveats = advice.index, list(advice.caveats)
+    index = advice.index
+    caveats = list(advice.caveats)
     severity: Severity = "info"
     if main.cost_after is None:
         title = f"An index on {index} may avoid a scan of the table (unchecked)"
@@ -63,7 +65,8 @@ def _missing_index(advice: Advice) -> Finding:
 
     evidence["queryIds"] = ", ".join(gain.statement.id for gain in gains)
     basis: Basis = "unchecked" if main.cost_after is None else "estimated"
-    query, sql = main.statement.reference(), " ".join(_create_statements(advice))
+    query = main.statement.reference()
+    sql = " ".join(_create_statements(advice))
     if advice.objection:
         title = f"An index on {index} fits a query, but is not advised"
         return Finding(

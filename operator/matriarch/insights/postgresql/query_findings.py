@@ -55,7 +55,8 @@ def slow_query(statement: Statement, name: str) -> Finding | None:
 
 
 def regression(statement: Statement, name: str) -> Finding | None:
-    recent, previous = statement.recent, statement.previous
+    recent = statement.recent
+    previous = statement.previous
     if previous is None or min(recent.calls, previous.calls) < REGRESSION_CALLS:
         return None
     if recent.mean_ms < max(previous.mean_ms * REGRESSION_FACTOR, previous.mean_ms + REGRESSION_MS):

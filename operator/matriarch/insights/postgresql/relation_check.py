@@ -169,7 +169,8 @@ async def _check_relation(session: _CheckSession, relation: _Relation, seconds: 
     follow_toast = relation.name not in report.unread and all(d.name != relation.name for d in report.damaged)
     if relation.recount and (report.damaged or relation.name in report.unread):
         return
-    name, is_index = relation.name, relation.is_index
+    name = relation.name
+    is_index = relation.is_index
     is_query = relation.recount or not report.used_amcheck
     if is_query and not session.may_query:
         report.unread[name] = _UNSAFE
@@ -193,7 +194,8 @@ async def _check_relation(session: _CheckSession, relation: _Relation, seconds: 
             report.unread[relation.name] = fault
             return
         if not relation.is_toast and (index := await session.index_named_in(fault, relation)):
-            name, is_index = index, True
+            name = index
+            is_index = True
     if relation.recount:
         report.recounted += 1
     else:

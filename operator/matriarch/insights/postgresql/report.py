@@ -60,7 +60,8 @@ async def build_report(server: Server, store: HistoryStore, now: float) -> Repor
 
     busiest = dict.fromkeys([*(one.database for one in workload.statements if one.database in databases), *databases])
     if len(busiest) > MAX_DATABASES:
-        rest, cause = f"{len(busiest) - MAX_DATABASES} databases", f"a report covers the {MAX_DATABASES} busiest"
+        rest = f"{len(busiest) - MAX_DATABASES} databases"
+        cause = f"a report covers the {MAX_DATABASES} busiest"
         analysis.skipped += [
             SkippedCheck("queries", f"the queries of {rest}", cause),
             SkippedCheck("indexes", f"the indexes of {rest}", cause),
@@ -125,10 +126,12 @@ class _Analysis:
         try:
             advice, skipped = await advise(self.server, database, statements, catalog, deadline)
         except MatriarchError as error:
-            advice, skipped = [], [SkippedCheck("indexes", "index advice", str(error), database=database)]
+            advice = []
+            skipped = [SkippedCheck("indexes", "index advice", str(error), database=database)]
         except (LookupError, ValueError, RecursionError) as error:  # An extension can add any node to a plan.
             cause = f"a plan has an unknown form: {type(error).__name__}"
-            advice, skipped = [], [SkippedCheck("indexes", "index advice", cause, database=database)]
+            advice = []
+            skipped = [SkippedCheck("indexes", "index advice", cause, database=database)]
         self.skipped += skipped
         return advice
 

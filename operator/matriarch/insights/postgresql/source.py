@@ -71,7 +71,8 @@ class PostgresSource:
         self._database_bytes: int | None = None
 
     async def sample(self) -> None:
-        now, server = self._clock(), self._server
+        now = self._clock()
+        server = self._server
         async with statistics.transaction(server.connect, server.statistics_database) as connection:
             metrics = await statistics.read_metrics(connection)
             transactions_per_second = await self._traffic.transactions_per_second(connection, now)

@@ -80,7 +80,8 @@ def table_names(text: str) -> list[Table]:
         if word == "(":
             in_from.append(expects_table)
         elif word == ")":
-            in_from, expects_table = in_from[:-1] or [False], False
+            in_from = in_from[:-1] or [False]
+            expects_table = False
         elif word in ("from", "join", "into", "update", "using", "table", "copy") or word in _ENDS_LIST:
             in_from[-1] = expects_table = word not in _ENDS_LIST
         elif word not in ("only", "lateral"):
@@ -136,7 +137,8 @@ def _grouped_expressions(words: Sequence[str]) -> Iterator[tuple[int, int]]:
         )
         if words[first - 1] != "by" and not opens_list:
             continue
-        start, depth = first, 0
+        start = first
+        depth = 0
         for index, word in enumerate([*words[first:], ";"], first):
             depth += (word in ("(", "[")) - (word in (")", "]"))
             is_last = depth < 0 or (depth == 0 and word in _ENDS_LIST)
@@ -151,7 +153,8 @@ def _grouped_expressions(words: Sequence[str]) -> Iterator[tuple[int, int]]:
 def with_observed_limit(text: str, rows_per_call: float) -> str:
     """Fill in LIMIT and OFFSET, for each of which a generic plan would assume a tenth of all rows."""
     parts = []
-    depth, previous = 0, ""
+    depth = 0
+    previous = ""
     is_write = not is_select(text)  # A queue claims its rows with a LIMIT in a subquery.
     for kind, part in tokenize(text):
         depth += (part == "(") - (part == ")")

@@ -99,7 +99,8 @@ class Traffic:
 
     async def _read(self, connection: Connection, now: float) -> _Reading:
         databases = await connection.fetch(_TRANSACTIONS, self._server.databases)
-        rows, generation = [], None
+        rows = []
+        generation = None
         if schema := await statistics.extension_schema(connection, "pg_stat_statements"):
             with contextlib.suppress(asyncpg.PostgresError):  # The report explains what is missing.
                 async with statistics.savepoint(connection):

@@ -76,14 +76,20 @@ async def read_workload(
     if not await connection.fetchval("SELECT pg_has_role('pg_read_all_stats', 'USAGE')"):
         skipped += _skip("other roles' queries", "this role sees only its own", "Grant it pg_monitor.")
 
-    baseline, first_time = stored.baseline, stored.first_time or now
+    baseline = stored.baseline
+    first_time = stored.first_time or now
     is_too_short = now - first_time < MIN_HISTORY_SECONDS and snapshot.reset_time < max(start, now - HOUR)
     if baseline is None or now - baseline.time > MIN_HISTORY_SECONDS or is_too_short:
         add_counters(recent := stored.recent_on_peers, snapshot.statements)
-        day, previous, window = recent, {}, now - snapshot.reset_time
+        day = recent
+        previous = {}
+        window = now - snapshot.reset_time
         notes.append("There is no history yet. Queries count since the last statistics reset, without regressions.")
     else:
-        recent, day, previous, window = stored.recent, stored.day, stored.previous, now - max(start, first_time)
+        recent = stored.recent
+        day = stored.day
+        previous = stored.previous
+        window = now - max(start, first_time)
         latest = snapshot.since(baseline)
         add_counters(recent, latest)
         add_counters(day, latest)
@@ -120,7 +126,8 @@ def _skip(what: str, cause: str, fix: str | None = None) -> list[SkippedCheck]:
 
 async def _skip_unknown_texts(connection: Connection, count: int) -> list[SkippedCheck]:
     """`pg_stat_statements` returns no text at all if it cannot convert one of them to the reader's encoding."""
-    cause, fix = f"pg_stat_statements returned no text for {count} statements", "Ask again."
+    cause = f"pg_stat_statements returned no text for {count} statements"
+    fix = "Ask again."
     if suspects := await connection.fetch(_OTHER_ENCODINGS):
         cause += f", probably because of the encoding of a statement in {', '.join(name for _, name in suspects)}"
         resets = ", ".join(f"pg_stat_statements_reset(0, {oid}, 0)" for oid, _ in suspects)

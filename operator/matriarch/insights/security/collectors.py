@@ -158,7 +158,8 @@ async def read_roles(reader: Reader) -> list[Role]:
         for row in await reader.try_fetch("superusers", _ROLES) or ()
     ]
     verifiers = dict(map(tuple, await reader.try_fetch("passwords", _VERIFIERS) or ()))
-    deadline, untested = time.monotonic() + PASSWORD_SECONDS, []
+    deadline = time.monotonic() + PASSWORD_SECONDS
+    untested = []
     for index, role in enumerate(roles):
         if stored := verifiers.get(role.name):
             guessable = (

@@ -53,7 +53,8 @@ async def audit_postgresql(
 
 
 async def _server_findings(reader: Reader) -> list[Finding]:
-    settings, roles = await collectors.read_settings(reader), await collectors.read_roles(reader)
+    settings = await collectors.read_settings(reader)
+    roles = await collectors.read_roles(reader)
     rules = await collectors.read_hba_rules(reader)
     return [
         *server_rules.tls_disabled(settings),
@@ -66,7 +67,8 @@ async def _server_findings(reader: Reader) -> list[Finding]:
 
 
 async def _database_findings(reader: Reader, *, shared_state: bool) -> list[Finding]:
-    database, grants = reader.database, await collectors.read_public_grants(reader)
+    database = reader.database
+    grants = await collectors.read_public_grants(reader)
     users = await collectors.read_database_users(reader)
     pooled_tables = await collectors.read_protected_tables(reader) if shared_state else []
     return [

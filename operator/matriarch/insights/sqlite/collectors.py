@@ -99,7 +99,8 @@ def read_unindexed_foreign_keys(connection: apsw.Connection) -> list[ForeignKey]
 
 def read_violations(connection: apsw.Connection) -> tuple[list[Violation], list[str]]:
     """Return the violated foreign keys, and the tables that cannot be checked, such as for a missing parent key."""
-    violations, unchecked = [], []
+    violations = []
+    unchecked = []
     for table in read_tables(connection):
         counts: dict[str, int] = defaultdict(int)
         try:

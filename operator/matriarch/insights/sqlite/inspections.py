@@ -34,7 +34,8 @@ def inspect(reader: Reader, topic: Topic) -> Inspection:
 
 
 def _inspect_size(reader: Reader) -> Inspection:
-    path, pages = reader.path, reader.read(collectors.read_pages)
+    path = reader.path
+    pages = reader.read(collectors.read_pages)
     rows = (
         (path.name, "database", pages.total * pages.size),
         (path.name, "free pages", pages.free * pages.size),
@@ -59,7 +60,8 @@ def _sizes(connection: apsw.Connection) -> dict[str, int]:
 
 
 def _inspect_tables(connection: apsw.Connection) -> Inspection:
-    sizes, tables = _sizes(connection), collectors.read_tables(connection)
+    sizes = _sizes(connection)
+    tables = collectors.read_tables(connection)
     index_bytes = dict.fromkeys(tables, 0)
     for index in collectors.read_indexes(connection):
         index_bytes[index.table] += sizes.get(index.name, 0)
@@ -69,7 +71,8 @@ def _inspect_tables(connection: apsw.Connection) -> Inspection:
 
 
 def _inspect_indexes(connection: apsw.Connection) -> Inspection:
-    sizes, indexes = _sizes(connection), collectors.read_indexes(connection)
+    sizes = _sizes(connection)
+    indexes = collectors.read_indexes(connection)
     rows = tuple(
         (i.name, sizes.get(i.name), i.table, ", ".join(name or "(expression)" for name in i.columns), i.unique)
         for i in sorted(indexes, key=lambda index: -sizes.get(index.name, 0))[:MAX_ROWS]

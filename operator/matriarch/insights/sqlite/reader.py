@@ -47,7 +47,8 @@ class Reader:
             self.stop.sleep(0.05 * attempt)
             try:
                 require_file(self.path)
-                uses_wal, version = companion(self.path, "-wal").exists(), self._version()
+                uses_wal = companion(self.path, "-wal").exists()
+                version = self._version()
                 result: T | Exception
                 try:
                     result = self._read_once(work, deadline, locking=uses_wal)

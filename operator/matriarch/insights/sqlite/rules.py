@@ -12,7 +12,8 @@ from matriarch.postgres.sql import quote
 from matriarch.reports.insights import Finding, Value
 
 MIB = 1 << 20
-FREE_BYTES, FREE_SHARE = 16 * MIB, 0.25
+FREE_BYTES = 16 * MIB
+FREE_SHARE = 0.25
 WAL_BYTES = 64 * MIB  # SQLite checkpoints at about 4 MiB, and Litestream later.
 LARGE_TABLE_ROWS = 1000
 
@@ -79,7 +80,9 @@ def plan_findings(advice: Iterable[Advice], rows: RowCounts) -> Iterator[Finding
     """Report each advised index once, and the scans and sorts that no advised index removes."""
     advised: set[str] = set()
     for each in advice:
-        name, query, plan = f"statement {each.number}", redact(each.statement), "\n".join(each.plan)
+        name = f"statement {each.number}"
+        query = redact(each.statement)
+        plan = "\n".join(each.plan)
         if each.error is not None:
             yield Finding(
                 id="statement-not-planned",

@@ -65,7 +65,8 @@ def judge(old: str | None, new: str | None, old_type: str = "", new_type: str = 
     if old_type.endswith("[]") and new_type.endswith("[]"):
         pairs = zip_longest(_elements(old), _elements(new))
         return max((judge(*pair, old_type[:-2], new_type[:-2]) for pair in pairs), key=_SEVERITY.index)
-    old, new = _plain(old, old_type), _plain(new, new_type)
+    old = _plain(old, old_type)
+    new = _plain(new, new_type)
     if old == new or old.lower() in _BOOLEANS.get(new, ()) or new in _BOOLEANS.get(old, ()):
         return Conversion.EQUAL
     if old.lower() == new:
@@ -142,7 +143,8 @@ def _json_number(text: str) -> int | str:
 
 
 def _judge_numbers(old_text: str, new_text: str, old_type: str, new_type: str) -> Conversion:
-    old, new = Fraction(old_text), Fraction(new_text)
+    old = Fraction(old_text)
+    new = Fraction(new_text)
     if old == new:
         return Conversion.EQUAL
     with contextlib.suppress(OverflowError):

@@ -69,7 +69,9 @@ class PostgresValueReader:
         tables: Sequence[Table],
         translate_errors: Callable[[], contextlib.AbstractContextManager[None]],
     ) -> None:
-        self._session, self._tables, self._translate_errors = session, tables, translate_errors
+        self._session = session
+        self._tables = tables
+        self._translate_errors = translate_errors
 
     async def encoding(self) -> str:
         return "UTF-8"
@@ -77,17 +79,20 @@ class PostgresValueReader:
     async def read_states(self) -> list[TableState]:
         with self._translate_errors():
             tables = await catalog.read_tables_by_oid(self._session, (table.id or 0 for table in self._tables))
-            keys, uses = await read_keys(self._session, tables), await read_sequence_uses(self._session, tables)
+            keys = await read_keys(self._session, tables)
+            uses = await read_sequence_uses(self._session, tables)
             dropped = Counter(oid for (oid,) in await self._session.fetch(_DROPPED_FIELDS))
             return [await self._read_state(tables[oid], primary_key(keys[oid]), uses[oid], dropped) for oid in tables]
 
     async def _read_state(
         self, table: catalog.Table, key: UniqueKey | None, uses: list[SequenceUse], dropped: Counter[int]
     ) -> TableState:
-        session, name = self._session, table.identifier
+        session = self._session
+        name = table.identifier
         (state,) = await session.fetch(_STATE, table.oid)
         writes = await session.fetchval(_WRITES, table.oid)
-        counter, key_columns = None, key.columns if key else []
+        counter = None
+        key_columns = key.columns if key else []
         if use := next((use for use in uses if use.is_integer and use.sequence.increment > 0), None):
             with contextlib.suppress(asyncpg.InsufficientPrivilegeError):
                 (position,) = (await read_positions(session, [use.sequence])).values()
@@ -120,7 +125,8 @@ class PostgresValueReader:
         )
 
     async def highest_id(self, table: TableState) -> int:
-        highest, query = None, f"SELECT max({quote(table.counter_column)}) FROM {table.sql_name}"
+        highest = None
+        query = f"SELECT max({quote(table.counter_column)}) FROM {table.sql_name}"
         with self._translate_errors():
             async with self._reading(table.id):
                 highest = await self._session.fetchval(query)

@@ -55,7 +55,8 @@ class ColumnSearch:
 
     async def run(self) -> None:
         """Replace each loss of the compared table's columns with a move, if all the values are elsewhere."""
-        old, found = self.comparison.old, self.comparison.found
+        old = self.comparison.old
+        found = self.comparison.found
         keys = [pair for pair in self.comparison.columns if pair.old.in_key]
         if not len(keys) == len(old.key) == 1:
             return
@@ -67,7 +68,9 @@ class ColumnSearch:
             self.comparison.scratch.drop(rows)
 
     async def _follow(self, column: str, old_key: str, key_name: str) -> MovedValues | None:
-        scratch, old, hints = self.comparison.scratch, self.comparison.old, self.comparison.hints
+        scratch = self.comparison.scratch
+        old = self.comparison.old
+        hints = self.comparison.hints
         if hints is not NO_HINTS and column.lower() not in hints.copied:
             return None
         (value,) = _columns(old, [column])
@@ -83,7 +86,8 @@ class ColumnSearch:
         return None
 
     async def _places(self, column: str, key_name: str, *, has_few: bool) -> AsyncIterator[_Place]:
-        own, written = self.comparison.new, self.destinations.written
+        own = self.comparison.new
+        written = self.destinations.written
         for table in (each for each in self.destinations.tables if each.label in written):
             added = written[table.label]
             values = _columns(table, added if has_few else table.column_names)
@@ -91,7 +95,8 @@ class ColumnSearch:
                 async for place in self._other_places(table, values, has_few=has_few):
                     yield place
                 continue
-            own_rows, own_key = f"{self.comparison.after} a", _columns(own, [key_name])
+            own_rows = f"{self.comparison.after} a"
+            own_key = _columns(own, [key_name])
             yield _Place(own.label, own_rows, own_key, values, only_documents=True)
             # A reference may have been replaced with other columns that identify the same parent row.
             for parent in self._parents(self.comparison.old, column):
@@ -101,7 +106,8 @@ class ColumnSearch:
 
     async def _other_places(self, table: TableState, values: dict[str, str], *, has_few: bool) -> AsyncIterator[_Place]:
         """Yield the table if it can refer to the compared one, and its join with each parent that does."""
-        added, keys = self.destinations.written[table.label], self._references(table)
+        added = self.destinations.written[table.label]
+        keys = self._references(table)
         if is_new := len(added) == len(table.columns):
             undeclared = [name for name in added if name not in table.parents]
             keys += [name for name in undeclared if not has_few or _is_named_after(self.comparison.new, table, name)]
@@ -127,7 +133,8 @@ class ColumnSearch:
         """Join the parent's rows that the columns identify. Return None if they cannot be read."""
         if (other := await self._store(parent)) is None:
             return None
-        left, right = ", ".join(_columns(table, on)), ", ".join(_columns(parent, on.values(), "b"))
+        left = ", ".join(_columns(table, on))
+        right = ", ".join(_columns(parent, on.values(), "b"))
         unique = f"SELECT * FROM {other} b GROUP BY {right} HAVING count(*) = 1"
         return f"{rows} JOIN ({unique}) b ON ({left}) = ({right})"
 
@@ -142,7 +149,8 @@ def find_merged_rows(scratch: Scratch, old: TableState, before: str, table: Tabl
     filled = {f"c{n}": name for n, name in enumerate(old.column_names) if scratch.has_values(before, f"c{n}")}
     if len(filled) < 2 or not scratch.count(rows, "NOT old"):
         return []
-    inserted, columns = f"(SELECT * FROM {rows} WHERE NOT old) a", _columns(table, table.column_names)
+    inserted = f"(SELECT * FROM {rows} WHERE NOT old) a"
+    columns = _columns(table, table.column_names)
     places = [_Place(table.label, inserted, {}, columns)]
     for column, name in columns.items():
         entries = dict.fromkeys(("entry.key", "CAST(entry.value AS TEXT)"), name)
@@ -182,7 +190,8 @@ def _find_column(scratch: Scratch, pairs: str, place: _Place) -> str | None:
         ):
             return name
     for key, name in place.keys.items() if has_set_flags and place.is_new_table else ():
-        flagged, listed = f"SELECT k FROM {required}", f"SELECT {key} FROM {place.rows}"
+        flagged = f"SELECT k FROM {required}"
+        listed = f"SELECT {key} FROM {place.rows}"
         if _is_subset(scratch, flagged, listed) and _is_subset(scratch, listed, flagged):
             return name
     return None

@@ -64,7 +64,10 @@ class RowComparison:
 
     def run(self) -> dict[str, str]:
         """Add to `found`, and mark the new rows in `after`. Return where the values of dropped columns are now."""
-        scratch, before, after, label = self.scratch, self.before, self.after, self.old.label
+        scratch = self.scratch
+        before = self.before
+        after = self.after
+        label = self.old.label
         retyped = [c for c in self.columns if self._was_converted(c) and scratch.count_missing(before, after, [c])]
         stable = [column for column in self.columns if column not in retyped]
         key = [column for column in stable if column.old.in_key]
@@ -72,7 +75,8 @@ class RowComparison:
             key = []
         differing = scratch.count_missing(before, after, stable)
         lost = self._count_lost(differing, key) if differing else 0
-        changed, remaining = differing - lost, scratch.count(before) - lost
+        changed = differing - lost
+        remaining = scratch.count(before) - lost
         has_new_rows = scratch.count(after, "true") > remaining
         altered: list[ColumnPair] = []
         if retyped or has_new_rows or changed or self.dropped:
@@ -120,7 +124,9 @@ class RowComparison:
 
     def _has_other_notation(self, source: ColumnState, target: ColumnPair) -> bool:
         """Return whether the target has the source's values in another type, or inside a fixed text."""
-        scratch, before, after = self.scratch, self.before, self.after
+        scratch = self.scratch
+        before = self.before
+        after = self.after
         pair = replace(target, old=source, before=f"c{self.old.columns.index(source)}")
         if not scratch.count("pairs", "true") or not scratch.has_values(after, target.after):
             return False
@@ -131,7 +137,9 @@ class RowComparison:
 
     def _follow_dropped(self, altered: Sequence[ColumnPair]) -> dict[str, str]:
         """A dropped column is no loss if a column that was new or empty has its values."""
-        scratch, label, successors = self.scratch, self.old.label, {}
+        scratch = self.scratch
+        label = self.old.label
+        successors = {}
         filled = [c for c in altered if self._assignments(c) and not scratch.has_values(self.before, c.before)]
         free = [*self._added_columns(), *filled]
         for column in self.dropped:
@@ -155,7 +163,8 @@ class RowComparison:
     def _follow_overwritten(self, altered: Sequence[ColumnPair]) -> set[str]:
         """Report the columns that now have another's values. Return those that a rebuild has exchanged."""
         exchanged: set[str] = set()
-        scratch, label = self.scratch, self.old.label
+        scratch = self.scratch
+        label = self.old.label
         copied = [c for c in altered if self._is_rebuilt and not self._assignments(c)]  # An UPDATE names its column.
         for target in (*altered, *(self._added_columns() if copied else ())):
             if not scratch.has_values(self.after, target.after):
@@ -172,10 +181,13 @@ class RowComparison:
 
     def _made_constant(self, altered: Sequence[ColumnPair]) -> Iterator[Loss]:
         """Yield the columns whose different values were replaced with a single one, without a condition or a copy."""
-        scratch, before, after = self.scratch, self.before, self.after
+        scratch = self.scratch
+        before = self.before
+        after = self.after
         reported = {loss.object_name for loss in self.found.losses}
         for column in altered:
-            loss, assignments = Loss("Overwritten", self.old.label, column.old.name), self._assignments(column)
+            loss = Loss("Overwritten", self.old.label, column.old.name)
+            assignments = self._assignments(column)
             if loss.object_name in reported or (assignments and all(map(self._is_targeted, assignments))):
                 continue
             if (
@@ -191,7 +203,8 @@ class RowComparison:
         """A column has no values left. That is no loss if the migration cleared particular ones."""
         if (values := self.scratch.count_values(self.before, column.before)) <= lost:
             return
-        loss, assignments = Loss("Values", self.old.label, column.old.name, values), self._assignments(column)
+        loss = Loss("Values", self.old.label, column.old.name, values)
+        assignments = self._assignments(column)
         is_targeted = assignments and all(a.value in ("null", "''") and self._is_targeted(a) for a in assignments)
         if is_targeted or not self.scratch.has_other_values(self.before, column.before, self.hints.cleared):
             self.found.warnings.append(f"Its condition matched {loss.describe()}, which were cleared.")
@@ -207,7 +220,9 @@ class RowComparison:
                     yield Loss("QuotedName", self.old.label, name, target=column.old.name)
 
     def _is_overwritten(self, column: ColumnPair, name: str) -> bool:
-        scratch, before, after = self.scratch, self.before, self.after
+        scratch = self.scratch
+        before = self.before
+        after = self.after
         if not column.before or not (assignments := self._assignments(column)):
             return scratch.all_contain(after, column.after, name)
         for assignment in assignments:
@@ -232,14 +247,19 @@ class RowComparison:
         return any((table.name, each.name.lower()) in named for table, each in pairs)
 
     def _was_converted(self, column: ColumnPair) -> bool:
-        old, new = column.old, column.new
+        old = column.old
+        new = column.new
         if self._is_in(self.hints.updated, column) and is_widening(old.type, new.type):
             return False
         return (old.type, old.definition) != (new.type, new.definition) or self._is_in(self.hints.retyped, column)
 
     def _count_lost(self, differing: int, key: Sequence[ColumnPair]) -> int:
         """Return how many of the differing rows were deleted, and not merely updated."""
-        scratch, before, after, old, new = self.scratch, self.before, self.after, self.old, self.new
+        scratch = self.scratch
+        before = self.before
+        after = self.after
+        old = self.old
+        new = self.new
         rows_after = scratch.count(after, "true")
         lost = differing
         # A row that keeps a key was updated, even if by a delete and an insert. The effect check finds a table that
@@ -275,7 +295,9 @@ class RowComparison:
 
     def _pair(self, remaining: int, key: Sequence[ColumnPair], stable: Sequence[ColumnPair]) -> bool:
         """Pair the rows by key, or by the columns that kept their values. Return False if only their order is left."""
-        scratch, before, after = self.scratch, self.before, self.after
+        scratch = self.scratch
+        before = self.before
+        after = self.after
         if key and scratch.pair_rows(before, after, key) >= remaining:
             return True
         lost = scratch.count(before) - remaining

@@ -83,7 +83,8 @@ class Scratch:
             self.connection.pragma("cache_size", -8192)
         if not table.columns:
             return None
-        name, columns = f"t{next(self._numbers)}", ", ".join(f"c{index}" for index in range(len(table.columns)))
+        name = f"t{next(self._numbers)}"
+        columns = ", ".join(f"c{index}" for index in range(len(table.columns)))
         self.connection.execute(f"CREATE TABLE {name} (old DEFAULT 1, {columns})")
         return name if await reader.export(table, self.connection, f"{name} ({columns})") else None
 
@@ -197,7 +198,8 @@ class Scratch:
             return int(Conversion.MAPPED if updated and verdict == Conversion.UNRELATED else verdict)
 
         self.connection.create_scalar_function("judge", judge_blobs, 2)
-        old, new = f"b.{column.before}", f"a.{column.after}"
+        old = f"b.{column.before}"
+        new = f"a.{column.after}"
         query = f"""
             WITH judged AS MATERIALIZED (
                 SELECT {old} AS source, {new} AS result,

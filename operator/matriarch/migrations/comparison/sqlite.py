@@ -28,7 +28,9 @@ class SqliteValueReader:
     """Without a tracker, another program runs the migration, and tables and columns are known by name only."""
 
     def __init__(self, connection: apsw.Connection, names: Sequence[str], tracker: LineageTracker | None) -> None:
-        self._connection, self._names, self._tracker = connection, names, tracker
+        self._connection = connection
+        self._names = names
+        self._tracker = tracker
 
     async def encoding(self) -> str:
         return str(self._connection.pragma("encoding"))

@@ -43,7 +43,8 @@ class Comparison:
     """Call `start` once, and `compare` after each migration. Both scan tables, so they are meant for a copy."""
 
     def __init__(self, scratch: Scratch, original_url: str | None) -> None:
-        self._scratch, self._original_url = scratch, original_url
+        self._scratch = scratch
+        self._original_url = original_url
         self._watched: list[_Watched] = []
         self._states: list[TableState] = []  # of all tables, as the last migration left them
         self._lost_counters: dict[str, int] = {}  # by table
@@ -72,7 +73,8 @@ class Comparison:
         copied: set[str] = set()
         dropped: list[tuple[_Watched, Loss]] = []
         for table in list(self._watched):
-            label, new = table.state.label, by_id.get(table.state.id or 0) or by_label.get(table.state.label)
+            label = table.state.label
+            new = by_id.get(table.state.id or 0) or by_label.get(table.state.label)
             if new is not None and label in untouched:
                 table.state, new = replace(table.state, version=""), replace(new, version="")
             if new is None or _may_differ(table.state, new) or any(loss.table == label for loss in observed):
@@ -113,7 +115,9 @@ class Comparison:
 
     async def _find_copy(self, reader: ValueReader, table: _Watched, added: Sequence[TableState]) -> TableState | None:
         """Return the new table that has all rows of a dropped one, by the names or the order of its columns."""
-        old, before, scratch = table.state, table.rows, self._scratch
+        old = table.state
+        before = table.rows
+        scratch = self._scratch
         if before is None or not scratch.count(before):
             return None
         for new in added:
@@ -183,7 +187,8 @@ class Comparison:
         *,
         destinations: Destinations,
     ) -> None:
-        old, scratch = table.state, self._scratch
+        old = table.state
+        scratch = self._scratch
         pairs = _pair_columns(old, new, table.columns)
         names = {pair.old.name: pair.new.name for pair in pairs}
         if _may_differ(old, new):

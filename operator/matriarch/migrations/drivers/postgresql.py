@@ -258,7 +258,8 @@ class PostgresDatabase:
     async def run_step(
         self, step: Step, table: str, make_row: Callable[[], HistoryRow], *, observe_locks: bool
     ) -> StepResult:
-        session, lock = self._session, None
+        session = self._session
+        lock = None
         may_have_committed = not step.transactional
         try:
             tables = await session.fetch(_RELATION_TABLES, list(HISTORY_TABLES.values())) if observe_locks else []
@@ -282,7 +283,8 @@ class PostgresDatabase:
         return StepResult(lock, self.take_warnings(), tuple(losses))
 
     def take_warnings(self) -> tuple[str, ...]:
-        warnings, self._deploy.step_warnings = self._deploy.step_warnings, []
+        warnings = self._deploy.step_warnings
+        self._deploy.step_warnings = []
         return tuple(dict.fromkeys(warnings))
 
     async def run_guarded(self, step: Step) -> list[Loss]:

@@ -94,7 +94,8 @@ class SqliteDatabase:
 
     def __init__(self, path: Path, *, durable: bool = True) -> None:
         self.description = str(path)
-        self._path, self._durable = path, durable
+        self._path = path
+        self._durable = durable
         self._mark = path.with_name(f"{path.name}-development")
         self._timeouts = Timeouts()
         self._deadline = math.inf  # of the running statement
@@ -146,7 +147,8 @@ class SqliteDatabase:
 
     async def watch_existing_data(self) -> None:
         names = await self._tables_with_own_data()
-        self._tracker, self._is_watching = LineageTracker(self._connection), True
+        self._tracker = LineageTracker(self._connection)
+        self._is_watching = True
         await self._in_thread(lambda: self._tracker.watch(names))
 
     async def read_side_effects(self) -> list[Loss]:
@@ -189,7 +191,8 @@ class SqliteDatabase:
         return replace(result, lock=Lock("DatabaseWriteLock") if observe_locks else None)
 
     def _run_step(self, step: Step, table: str, make_row: Callable[[], HistoryRow]) -> StepResult:
-        line, warnings = None, []
+        line = None
+        warnings = []
         self._has_settings |= any(statement.match(_CHANGES_CONNECTION) for statement in step.statements)
         try:
             self._connection.pragma("foreign_keys", step.foreign_keys)  # This has no effect inside a transaction.

@@ -88,7 +88,8 @@ class CascadeWatch:
 
     async def start(self) -> None:
         """Only objects that exist now can be lost."""
-        self._existing, self._dropped = await self._read_objects(), []
+        self._existing = await self._read_objects()
+        self._dropped = []
 
     @asynccontextmanager
     async def around(self, code: str) -> AsyncIterator[None]:
@@ -99,7 +100,8 @@ class CascadeWatch:
         before = await self._read_objects()
         yield
         remaining = {each.oid for each in await self._read_objects()}
-        oids, keys = {each.oid for each in self._existing}, {each.key for each in self._existing}
+        oids = {each.oid for each in self._existing}
+        keys = {each.key for each in self._existing}
         dropped = [each for each in before if each.oid not in remaining and (each.oid in oids or each.key in keys)]
         self._dropped += [each for each in await self._with_place(dropped) if not each.is_dropped_by_name(code)]
 
@@ -108,7 +110,8 @@ class CascadeWatch:
         if not self._dropped:
             return []
         present = await self._read_objects()
-        oids, keys = {each.oid for each in present}, {each.key for each in present}
+        oids = {each.oid for each in present}
+        keys = {each.key for each in present}
         # An identity replaces the default of a serial column.
         keys |= {("Default", table, column) for table, column in await self._session.fetch(_IDENTITY_COLUMNS)}
         return [

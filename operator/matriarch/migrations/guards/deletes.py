@@ -97,7 +97,8 @@ def selects_rows(condition: str, names: tuple[str, ...], engine: Engine, columns
     if own is None:  # dynamic SQL
         return bool(re.search(r"[a-zA-Z_\"] ?[=<>~]|(?i: (IN|I?LIKE|IS)\b)", condition))
     if itself := re.fullmatch(rf"(?i)({QUALIFIED}) IN ?\( ?SELECT \1 FROM ({QUALIFIED})(.*)\)", condition):
-        column, source = parse_name(itself[1], engine)[-1], parse_name(itself[2], engine)[-1]
+        column = parse_name(itself[1], engine)[-1]
+        source = parse_name(itself[2], engine)[-1]
         # If the subquery's table lacks the column, SQL silently takes the outer row's.
         is_outer = column not in {*columns.get(source, [column]), *_ROW_IDS} and "JOIN" not in itself[3].upper()
         if is_outer or (source == names[0] and not itself[3].strip()):

@@ -136,7 +136,10 @@ class StepGuard:
     """
 
     def __init__(self, session: Session, deploy: DeployState, step: Step) -> None:
-        self._session, self._deploy, self._existing, self._step = session, deploy, deploy.existing, step
+        self._session = session
+        self._deploy = deploy
+        self._existing = deploy.existing
+        self._step = step
         self._visibility = RowVisibility(session, deploy.step_warnings)
         self._start: dict[int, _Activity] = {}
         self._previous: dict[int, _Activity] = {}
@@ -165,7 +168,8 @@ class StepGuard:
             case "ROLLBACK", name if name in self._savepoints:
                 existing, losses, lifted = self._savepoints[name]
                 self._existing.update(existing)
-                self.losses, self._visibility.lifted = list(losses), set(lifted)
+                self.losses = list(losses)
+                self._visibility.lifted = set(lifted)
                 self._previous = await self._read_activity()
             case _ if observed:
                 await self._after_statements(statements)
@@ -221,7 +225,8 @@ class StepGuard:
         await self._after_statements([Statement(0, "", "")])
 
     async def _after_statements(self, statements: Sequence[Statement]) -> None:
-        current, removals = await self._read_activity(), None
+        current = await self._read_activity()
+        removals = None
         if not self._step.transactional:  # The commit may have reset the counts.
             removals = await self._read_removals(statements)
         named = {removals.oids.get(name) for name in removals.deletes} if removals else set()
@@ -244,7 +249,8 @@ class StepGuard:
     def _lose(self, kind: LossKind, oid: int) -> None:
         """The loss of a partition is one of rows of its table."""
         del self._existing[oid]
-        own, root = self._start[oid].table.label, self._root_label(oid)
+        own = self._start[oid].table.label
+        root = self._root_label(oid)
         self.losses.append(Loss(kind, own) if own == root else Loss("Rows", root, own))
 
     def _root_label(self, oid: int) -> str:
@@ -252,7 +258,8 @@ class StepGuard:
 
     async def _converted_with_values(self, statement: Statement) -> list[tuple[str, str]]:
         """Return the table and name of each existing column that has a value and is converted with USING."""
-        session, altered = self._session, statement.match(ALTER_TABLE)
+        session = self._session
+        altered = statement.match(ALTER_TABLE)
         if not altered or not (names := parse_name(" ".join(re.findall(_CONVERTED, altered[2])), "postgresql")):
             return []
         found = []
@@ -264,7 +271,8 @@ class StepGuard:
         return found
 
     def _dropped_columns(self, oid: int, current: _Activity) -> list[Loss]:
-        names, remaining = dict(self._start[oid].columns), dict(current.columns)
+        names = dict(self._start[oid].columns)
+        remaining = dict(current.columns)
         existing = {column.id for column in self._existing[oid].columns} - remaining.keys()
         return [
             Loss("Column", self._root_label(oid), names.get(number, name))
@@ -276,7 +284,9 @@ class StepGuard:
         self, oid: int, current: dict[int, _Activity], removals: _Removals, statement: Statement, *, deleted: bool
     ) -> bool:
         """A table was emptied if it has no more rows than were inserted, and no targeted delete explains that."""
-        session, start, table = self._session, self._start[oid], current[oid]
+        session = self._session
+        start = self._start[oid]
+        table = current[oid]
         rewritten = table.file != start.file
         if rewritten and removals.truncates and not (deleted and table.file == self._previous[oid].file):
             inserted = (table.inserted - start.inserted) - (table.deleted - start.deleted)
@@ -348,7 +358,9 @@ class ShardedStepGuard(StepGuard):
         return []
 
     async def _before_commit(self) -> None:
-        session, current, losses = self._session, await self._read_activity(), self.losses
+        session = self._session
+        current = await self._read_activity()
+        losses = self.losses
         locks = "SELECT relation FROM pg_locks WHERE pid = pg_backend_pid() AND mode ~ '^(Row|Access)Exclusive'"
         written = {row[0] for row in await session.fetch(locks)}
         for oid in sorted(self._start):

@@ -126,7 +126,8 @@ class LineageTracker:
 
     def watch(self, names: Iterable[str]) -> dict[str, Lineage]:
         """Follow these tables with all their present columns. Those that are followed already keep their IDs."""
-        known, found = {lineage.current.location: lineage for lineage in self._lineages}, {}
+        known = {lineage.current.location: lineage for lineage in self._lineages}
+        found = {}
         for name in names:
             copy = TableCopy(("main", fold(name)), {})
             lineage = known.get(copy.location) or Lineage(next(self._ids), name, copy, [], self._has_rows(copy))
@@ -134,14 +135,16 @@ class LineageTracker:
             for column in self._columns(copy.location):
                 if fold(column) not in lineage.current.columns.values():
                     number = next(self._ids)
-                    lineage.current.columns[number], lineage.column_labels[number] = fold(column), column
+                    lineage.current.columns[number] = fold(column)
+                    lineage.column_labels[number] = column
         self._lineages = list(found.values())
         return found
 
     def update_labels(self) -> None:
         """Start a migration. Its losses carry the names that the tables and columns have now."""
         for lineage in self._lineages:
-            copy, labels = lineage.current, lineage.column_labels
+            copy = lineage.current
+            labels = lineage.column_labels
             if fold(lineage.label) != copy.location[1]:
                 found = self.connection.execute(_SPELLING, copy.location[1:]).get
                 lineage.label = found or lineage.label
@@ -153,7 +156,8 @@ class LineageTracker:
         self._new_triggers.clear()
         for lineage in self._lineages:
             lineage.has_rows = (lineage.has_rows or not lineage.is_modified) and self._has_rows(lineage.current)
-            lineage.blank_columns, lineage.was_renamed = set(), False
+            lineage.blank_columns = set()
+            lineage.was_renamed = False
         self._before_step = deepcopy(self._lineages) if may_undo else None
 
     def undo(self) -> bool:
@@ -167,7 +171,8 @@ class LineageTracker:
         if not self._lineages:
             yield
             return
-        connection, access = self.connection, _Access()
+        connection = self.connection
+        access = _Access()
         layout = {}
         if statement.match(r"ALTER\b"):
             layout = {location: self._columns(location) for location in self._locations()}
@@ -248,7 +253,8 @@ class LineageTracker:
                 copy.location = min(added)  # The shadow tables of a virtual table have its name as a prefix.
                 lineage.was_renamed = True
                 continue
-            old, new = list(map(fold, layout[altered])), list(map(fold, self._columns(altered)))
+            old = list(map(fold, layout[altered]))
+            new = list(map(fold, self._columns(altered)))
             names = dict(zip(old if len(old) == len(new) else new, new, strict=True))
             copy.columns = {n: name and names[name] for n, name in copy.columns.items() if not name or name in names}
 
@@ -311,7 +317,9 @@ class LineageTracker:
             elif copy.missing and lineage.has_rows:
                 losses.append(Loss("Rows", lineage.label, rows=copy.missing))
             lineage.rebuilds += copy is not lineage.current
-            lineage.current, copy.emptied, copy.missing = copy, False, 0
+            lineage.current = copy
+            copy.emptied = False
+            copy.missing = 0
         return losses
 
     def _is_complete(self, copy: TableCopy, lineage: Lineage) -> bool:

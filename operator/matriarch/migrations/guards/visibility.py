@@ -118,7 +118,8 @@ class RowVisibility:
     """Lifts row security for one step. Methods raise StepError or asyncpg's errors."""
 
     def __init__(self, session: Session, warnings: list[str]) -> None:
-        self._session, self._warnings = session, warnings
+        self._session = session
+        self._warnings = warnings
         self._settings = ""  # the step's own SET statements and calls of set_config, outside blocks
         self.lifted: set[int] = set()  # the tables to force again
 
@@ -128,7 +129,8 @@ class RowVisibility:
 
         The block receives the code of the functions that DO, CALL or SELECT can reach.
         """
-        session, first = self._session, statements[0]
+        session = self._session
+        first = statements[0]
         if first.match(r"SET\b|SELECT (pg_catalog\.)?set_config\b(?!.*\bFROM\b)"):
             self._settings += first.text.lower()
         # A block or a function may protect the database's first table, and then use it.
@@ -216,7 +218,8 @@ class RowVisibility:
 
         Raises StepError if the tenant may just be left over from a loop or an earlier step.
         """
-        session, found = self._session, set[int]()
+        session = self._session
+        found = set[int]()
         if not lifted or statement.match(r"ALTER\b|CREATE (OR REPLACE )?(FUNCTION|PROCEDURE)\b"):
             return found
         if await self._requested_rows() == "all":

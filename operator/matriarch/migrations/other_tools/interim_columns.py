@@ -39,7 +39,9 @@ _POSTGRESQL_SETUP = f"""
 async def watch_interim_columns(copy: Copy, histories: Sequence[str], found: list[Loss]) -> AsyncIterator[None]:
     """Add what existed only during the block to `found`. `histories` are the SQL names of the tool's tables."""
     if copy.superuser is None:
-        schema, seen, events = _SQLITE_SCHEMA, _SEEN, ("INSERT", "UPDATE")
+        schema = _SQLITE_SCHEMA
+        seen = _SEEN
+        events = ("INSERT", "UPDATE")
         setup = f"CREATE TABLE {_SEEN} (name, sql, UNIQUE (name, sql));" + "".join(
             f"CREATE TRIGGER {_SEEN}_{event} AFTER {event} ON {histories[0]} "
             f"BEGIN INSERT OR IGNORE INTO {_SEEN} {schema}; END;"
@@ -47,7 +49,9 @@ async def watch_interim_columns(copy: Copy, histories: Sequence[str], found: lis
         )
         cleanup = "".join(f"DROP TRIGGER IF EXISTS {_SEEN}_{event};" for event in events) + f"DROP TABLE {_SEEN}"
     else:
-        schema, seen, cleanup = _POSTGRESQL_SCHEMA, f"{_SEEN}.columns", f"DROP SCHEMA {_SEEN} CASCADE"
+        schema = _POSTGRESQL_SCHEMA
+        seen = f"{_SEEN}.columns"
+        cleanup = f"DROP SCHEMA {_SEEN} CASCADE"
         setup = _POSTGRESQL_SETUP + "".join(
             f"CREATE TRIGGER {_SEEN} AFTER INSERT OR UPDATE ON {table} EXECUTE FUNCTION {_SEEN}.record();"
             for table in histories

@@ -137,7 +137,8 @@ class LocalCommand:
             variables["PGSSLROOTCERT"] = server.settings["sslrootcert"]
             variables.setdefault("NODE_EXTRA_CA_CERTS", server.settings["sslrootcert"])
         else:
-            tool_url, settings = unwrap_url(url), Server.from_url(url).settings
+            tool_url = unwrap_url(url)
+            settings = Server.from_url(url).settings
             variables |= {f"PG{name.upper()}": settings[name] for name in _TLS_SETTINGS if name in settings}
         # Projects behind a pooler migrate through DIRECT_URL. Other variables may repeat the real URL.
         aliases = [name for name, value in variables.items() if value and value == self.given_url]
@@ -168,7 +169,8 @@ async def _run_process(
     words: Sequence[str], folder: Path, environment: Mapping[str, str], timeout: float, echo: Echo | None
 ) -> CommandOutcome:
     """Run the program in a process group of its own, which ends with it. Raises Refused."""
-    started, output = time.monotonic(), ""
+    started = time.monotonic()
+    output = ""
     # A pipe would stay open while a daemon that the command has started lives.
     with tempfile.NamedTemporaryFile() as log, open(log.name, errors="replace") as reader:  # noqa: ASYNC230, PTH123
         try:
@@ -184,7 +186,8 @@ async def _run_process(
         try:
             async with asyncio.timeout(timeout or None):
                 while True:
-                    code, text = process.returncode, reader.read()
+                    code = process.returncode
+                    text = reader.read()
                     output = (output + text)[-_KEPT_OUTPUT:]
                     if text and echo is not None:
                         echo(text)

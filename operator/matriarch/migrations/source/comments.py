@@ -39,7 +39,8 @@ def tokens(sql: str) -> Iterator[tuple[str, int, int]]:
 
 
 def find_comments(sql: str) -> Iterator[Comment]:
-    depth, unterminated = 0, False
+    depth = 0
+    unterminated = False
     last = max(sql.rfind("--"), sql.rfind("/*"))
     for kind, start, end in tokens(sql):
         if start > last:

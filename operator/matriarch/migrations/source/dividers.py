@@ -96,7 +96,8 @@ def _is_note(comment: Comment, after: str) -> bool:
 
 def _is_note_between_additions(sql: str, comment: Comment) -> bool:
     """Return whether the undoing is commented out, and the statements below it only add more to the schema."""
-    before, after = sql[: comment.start], sql[comment.end :]
+    before = sql[: comment.start]
+    after = sql[comment.end :]
     comments = after[: next((start for _, start, end in tokens(after) if has_statements(after[start:end])), 0)]
     if not re.search(r"(?i)\b(DROP|DELETE|UPDATE|RENAME)\b", comment.text + comments):
         return False
@@ -106,7 +107,8 @@ def _is_note_between_additions(sql: str, comment: Comment) -> bool:
 
 def _labels_reversal(sql: str, comment: Comment) -> bool:
     """Return whether a statement below the label may reverse one above it."""
-    before, after = sql[: comment.start], sql[comment.end :]
+    before = sql[: comment.start]
+    after = sql[comment.end :]
     return _heads_statements(sql, comment) and any(
         (set(_objects(before, *does)) & set(_objects(after, *undoes))) - {None} for does, undoes in _REVERSALS
     )
@@ -119,7 +121,8 @@ def _divides(sql: str, comment: Comment, *, has_up: bool) -> bool:
     explicit = is_heading or _DIRECTIVE.match(comment.text) or _CUT_LINE.search(comment.text)
     if not (explicit or (re.match(rf"(?:{_FILLER} )*{_DOWN}\b", words) and not POINTS_TO_FILE.search(comment.text))):
         return False
-    before, after = sql[: comment.start], sql[comment.end :]
+    before = sql[: comment.start]
+    after = sql[comment.end :]
     if not has_statements(after) or not (comment.own_line or (explicit and has_up)):
         return False
     if not has_statements(before):  # A header is prose, unless an up section follows its statements.

@@ -97,7 +97,8 @@ def _read_settings(folder: Folder, path: Path) -> dict[str, str]:
 
 
 def _given_settings(placeholders: Placeholders) -> dict[str, str]:
-    prefix, environment = "FLYWAY_PLACEHOLDERS_", placeholders.environment
+    prefix = "FLYWAY_PLACEHOLDERS_"
+    environment = placeholders.environment
     values = [(name.removeprefix(prefix), value) for name, value in environment.items() if name.startswith(prefix)]
     settings = {f"placeholders.{name.lower()}": value for name, value in (*values, *placeholders.given.items())}
     for name in ("replacement", "prefix", "suffix"):
@@ -136,7 +137,8 @@ def _replace_placeholders(file: MigrationFile, path: Path, settings: dict[str, s
     prefix = "placeholders."
     values = {"flyway:filename": path.name, "flyway:timestamp": f"{datetime.now(UTC):%Y-%m-%d %H:%M:%S}"}
     values |= {name.removeprefix(prefix): value for name, value in settings.items() if name.startswith(prefix)}
-    start, end = settings.get("placeholderprefix", "").strip(), settings.get("placeholdersuffix", "").strip()
+    start = settings.get("placeholderprefix", "").strip()
+    end = settings.get("placeholdersuffix", "").strip()
     replaced = replace_flyway(file, values, start or "${", end or "}")
     is_configured = "${flyway:" in file.sql or any(name.startswith("placeholder") for name in settings)
     may_be_text = file_number(file.name) and not (is_configured or file.unread_before_0_4)

@@ -42,7 +42,8 @@ def replace_goose(file: MigrationFile, placeholders: Placeholders) -> MigrationF
     """Replace the variables between `ENVSUB ON` and `ENVSUB OFF`."""
 
     def value_of(found: re.Match[str]) -> str | None:
-        name, operator = found["bare"] or found["name"], found["operator"]
+        name = found["bare"] or found["name"]
+        operator = found["operator"]
         if name is None:
             return "$"
         if found["rest"] and (operator is None or "$" in found["rest"]):

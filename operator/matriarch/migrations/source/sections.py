@@ -67,7 +67,8 @@ def parse_migration(name: str, text: str) -> MigrationFile:
         file = replace(file, markers=notation.tool, transactional=not no_transaction)
         if notation.is_prose:  # Tools whose markers are words read only the first pair.
             file = replace(file, warning=_doubtful_down(sql, ups, downs[0]) if downs else None)
-            ups, downs = ups[:1], downs[:1]
+            ups = ups[:1]
+            downs = downs[:1]
         file = _cut(file, notation, ups, downs, _find(notation.statement_end, comments, notation))
         indented = [down for down in downs if sql[down.start - 1 : down.start] in (" ", "\t")]
         if indented and notation.tool == "dbmate":  # dbmate would run what follows.
@@ -110,7 +111,9 @@ def _cut(
     sql = file.sql
     markers = sorted([*ups, *downs, *ends], key=lambda comment: comment.start)
     starts = [*(marker.start for marker in markers), len(sql)]
-    pieces, is_up, has_down = [sql[: starts[0]]], True, False
+    pieces = [sql[: starts[0]]]
+    is_up = True
+    has_down = False
     for marker, end in zip(markers, starts[1:], strict=True):
         is_up = marker in ups or (is_up and marker not in downs)
         section = sql[marker.start : end]

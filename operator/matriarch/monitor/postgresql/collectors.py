@@ -30,7 +30,8 @@ class Collector:
             labels = {label: row[label] for label in self.labels}
             for column, value in row.items():
                 if column not in labels and value is not None:
-                    name, description = f"{self.prefix}_{column}", f"{self.description}: {column}."
+                    name = f"{self.prefix}_{column}"
+                    description = f"{self.description}: {column}."
                     metrics.add(name, description, value, labels, kind="counter" if column in self.counters else None)
 
 

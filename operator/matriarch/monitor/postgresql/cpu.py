@@ -27,7 +27,8 @@ def postgres_cpu_seconds(socket_directory: str, port: int) -> float | None:
 def tree_cpu_seconds(pid: int) -> float:
     """Return the CPU time of a process and of its children, including those that have ended. Raises OSError."""
     for _ in range(_ATTEMPTS):  # A child that ends during the scan could count twice.
-        before, running = _read(str(pid)), 0
+        before = _read(str(pid))
+        running = 0
         for entry in os.scandir("/proc"):
             with contextlib.suppress(OSError):
                 if entry.name.isdecimal() and (child := _read(entry.name)).parent == pid:

@@ -34,7 +34,8 @@ def read_error_counts(socket_directory: str) -> ErrorCounts | None:
         counters = array.array("Q", (Path(socket_directory) / FILE_NAME).read_bytes())
     except (OSError, ValueError):
         return None
-    failures, by_class = counters[: len(FAILURE_REASONS)], counters[len(FAILURE_REASONS) :]
+    failures = counters[: len(FAILURE_REASONS)]
+    by_class = counters[len(FAILURE_REASONS) :]
     if len(by_class) != 1 << 12:
         return None
     errors = {name: by_class[(ord(name[0]) - ord("0")) + ((ord(name[1]) - ord("0")) << 6)] for name in ERROR_CLASSES}

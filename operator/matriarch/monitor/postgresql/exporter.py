@@ -63,7 +63,8 @@ class Exporter:
         """The error of each step that failed at its last attempt."""
 
     async def collect(self) -> Metrics:
-        started, metrics = time.monotonic(), Metrics()
+        started = time.monotonic()
+        metrics = Metrics()
         with self._attempt("server"):
             async with asyncio.timeout(SERVER_TIMEOUT), session(self._settings.config) as connection:
                 await self._collect_server(metrics, connection)
@@ -101,7 +102,8 @@ class Exporter:
             await add_statements(metrics, connection, self._latency)
 
     async def _collect_sizes(self) -> Metrics:
-        config, metrics = self._settings.config, Metrics()
+        config = self._settings.config
+        metrics = Metrics()
         databases = [config.database]
         with self._attempt(collectors.DATABASE_SIZES.prefix):
             async with asyncio.timeout(SIZES_TIMEOUT), session(config) as connection:

@@ -58,18 +58,21 @@ class QueryLatency:
 
     def observe(self, totals: Totals) -> None:
         """Count the increase of each statement's calls and seconds. The first observation is only the baseline."""
-        previous, self._previous = self._previous, totals
+        previous = self._previous
+        self._previous = totals
         if previous is None:
             return
         for key, calls, seconds in zip(*totals, strict=True):
             calls_before, seconds_before = previous.find(key)
             if calls > calls_before:
-                new_calls, new_seconds = calls - calls_before, max(0.0, seconds - seconds_before)
+                new_calls = calls - calls_before
+                new_seconds = max(0.0, seconds - seconds_before)
                 self._calls[bisect.bisect_left(BUCKETS, new_seconds / new_calls)] += new_calls
                 self._seconds += new_seconds
 
     def add_to(self, metrics: Metrics) -> None:
-        name, description = "matriarch_query_duration_seconds", "Execution time of the clients' statements."
+        name = "matriarch_query_duration_seconds"
+        description = "Execution time of the clients' statements."
         for bound, calls in zip((*BUCKETS, "+Inf"), itertools.accumulate(self._calls), strict=True):
             metrics.add(name, description, calls, {"le": bound}, kind="histogram", suffix="_bucket")
         metrics.add(name, description, self._seconds, suffix="_sum")

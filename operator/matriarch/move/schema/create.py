@@ -87,7 +87,8 @@ async def _choose_types(
         for name in table.columns
         if f"{table.name}.{name}" not in options.skip
     }
-    names, rows = list(choices), 0
+    names = list(choices)
+    rows = 0
     for batch in source.read_batches(table, names, large=names, streamable=names, batch_bytes=_BATCH_BYTES):
         for choice, values in zip(choices.values(), zip(*batch, strict=True), strict=False):
             choice.add(values)

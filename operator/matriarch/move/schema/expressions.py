@@ -207,7 +207,8 @@ def _binary(left: Operand, operator: str, right: Operand) -> Operand:
         if operator == "||":
             return Operand(f"({left.sql} || {right.sql})", TEXT)
         return Operand(f"""({left.sql} COLLATE "C" ILIKE {right.sql} ESCAPE '')""", BOOLEAN)
-    left, right = _number(left), _number(right)
+    left = _number(left)
+    right = _number(right)
     integers = left.type.name in INTEGER_BITS and right.type.name in INTEGER_BITS
     if operator in "/%":  # Division by zero is NULL in SQLite, and whether it truncates depends on each value.
         _require(integers and right.constant)

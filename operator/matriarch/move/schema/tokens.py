@@ -22,14 +22,16 @@ def unquote(token: str) -> str:
 
 def find_words(tokens: Sequence[str], phrase: str) -> list[int]:
     """Return the positions at which the upper-case `phrase` begins."""
-    words, upper = phrase.split(), [token.upper() for token in tokens]
+    words = phrase.split()
+    upper = [token.upper() for token in tokens]
     return [position for position in range(len(upper)) if upper[position : position + len(words)] == words]
 
 
 def parenthesized(tokens: Sequence[str], start: int) -> tuple[list[list[str]], int]:
     """Return the comma-separated items of the parenthesis that opens at `start`, and the position after it."""
     items: list[list[str]] = [[]]
-    depth, position = 0, start + 1
+    depth = 0
+    position = start + 1
     while (text := tokens[position]) != ")" or depth:
         depth += {"(": 1, ")": -1}.get(text, 0)
         if text == "," and not depth:

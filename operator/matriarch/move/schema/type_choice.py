@@ -60,7 +60,8 @@ def declared_candidates(declared: str, framework: str | None) -> list[ColumnType
     declared = declared.upper()
     kinds = next((list(kinds) for pattern, kinds in _CANDIDATES.items() if re.search(pattern, declared)), [])
     if size := _SIZE.search(declared):
-        length, scale = int(size[1]), int(size[2] or 0)
+        length = int(size[1])
+        scale = int(size[2] or 0)
         if kinds == [TEXT] and 0 < length <= 1 << 20:  # never char(n), which pads
             kinds.insert(0, ColumnType("varchar", length + VARHDRSZ, f"varchar({length})"))
         elif kinds[:1] == [NUMERIC] and 0 < length <= 1000 and scale <= length:
@@ -80,7 +81,8 @@ class TypeChoice:
         # Rounding never narrows a column that declares no precision.
         exact = replace(rules, rounding=False)
         self._candidates = [kind.with_rules(rules if kind.modifier >= 0 else exact) for kind in kinds]
-        self._rules, self._framework = rules, framework
+        self._rules = rules
+        self._framework = framework
         self._classes: set[type] = set()
         self._has_zone = rules.zone is not None or framework == "django"
 

@@ -98,7 +98,8 @@ _PAUSED = {
 
 
 async def check_contents(source: Side, tables: Sequence[ImportedTable], *, offline: bool) -> list[Finding]:
-    session, found = source.session, []
+    session = source.session
+    found = []
     for finding, query in (_ALWAYS if offline else _ALWAYS | _ONLINE).items():
         found += about(finding, await names(session, query))
     fix = f"{_USE_BACKUP} Large objects cannot be left out."

@@ -53,7 +53,8 @@ async def check_exclusions(source: Side, target: Side, state: State) -> tuple[li
 
     If the import cannot start without the proposal, the source's session adopts it, so that one check shows the rest.
     """
-    given, triggers = state.left_out, state.provider_triggers
+    given = state.left_out
+    triggers = state.provider_triggers
     await scope.leave_out(source, given, triggers)
     found = await _describe(source, given, triggers)
     obstacles, proposed = await _propose(source, target, state)
@@ -100,21 +101,26 @@ async def _stored_rows(source: Side) -> list[str]:
 
 
 async def _propose(source: Side, target: Side, state: State) -> tuple[list[Finding], LeftOut]:
-    session, found, proposed = source.session, [], LeftOut()
+    session = source.session
+    found = []
+    proposed = LeftOut()
     available = await names(target.session, "SELECT name FROM pg_available_extensions")
     query = f"SELECT extname FROM pg_extension o WHERE {kept('o')} AND extname <> ALL ($1) ORDER BY 1"
     for name in await names(session, query, [*available, *UNSUPPORTED_EXTENSIONS]):
-        message, extension = f"The target lacks the extension {name}.", LeftOut(extensions=(name,))
+        message = f"The target lacks the extension {name}."
+        extension = LeftOut(extensions=(name,))
         before = await scope.read_dependents(source, state.left_out)
         after = await scope.read_dependents(source, state.left_out | extension)
         if needed := [each.name for each in after if each.is_essential and each not in before]:
             fix = f"Install it there. It is needed by: {', '.join(needed)}."
         else:
-            fix, proposed = "Install it there, or leave it out.", proposed | extension
+            fix = "Install it there, or leave it out."
+            proposed = proposed | extension
         found.append(Finding("obstacle", "MissingExtension", message, fix))
     await scope.leave_out(source, state.left_out | proposed)
 
-    unreadable, unregistered = await read_tables(session, _UNREADABLE), await description.extension_rows(session)
+    unreadable = await read_tables(session, _UNREADABLE)
+    unregistered = await description.extension_rows(session)
     fix = "Give it SELECT, and BYPASSRLS if they have row security, or leave them out."
     found += about(Finding("obstacle", "NotOwner", "The source's login cannot read all rows of", fix), unreadable)
     message = "These extensions' tables are not registered for dumps, or the source's login cannot read all their rows"
@@ -122,9 +128,11 @@ async def _propose(source: Side, target: Side, state: State) -> tuple[list[Findi
 
     tables = unreadable + unregistered
     proposed_tables = LeftOut(tables=tuple(map(str, tables)))
-    oids, extensions = [table.oid for table in tables], proposed.extensions
+    oids = [table.oid for table in tables]
+    extensions = proposed.extensions
     for name in await names(session, _FOREIGN_SCHEMAS, oids, extensions, state.provider_triggers):
-        least, schema = state.left_out | proposed | proposed_tables, LeftOut(schemas=(name,))
+        least = state.left_out | proposed | proposed_tables
+        schema = LeftOut(schemas=(name,))
         more = {*await scope.read_dependents(source, least | schema)} - {*await scope.read_dependents(source, least)}
         if all(each.is_event_trigger for each in more):
             proposed |= schema

@@ -29,7 +29,8 @@ from matriarch.online_import.state import ImportRun, State
 from matriarch.postgres.providers import LeftOut
 from matriarch.postgres.version import VERSIONS
 
-OLDEST_SOURCE, OLDEST_TARGET = 13, 15
+OLDEST_SOURCE = 13
+OLDEST_TARGET = 15
 
 _SIZE = f"""SELECT coalesce(sum(pg_total_relation_size(c.oid)), 0)::bigint FROM pg_class c
             WHERE relkind IN ('r', 'm') AND {IMPORTED_RELATION}"""
@@ -42,11 +43,17 @@ _OWNS_DATABASE = """
 
 async def check(run: ImportRun, earlier: State | None) -> CheckReport:
     """`run` has the state that `start` would work with, and `earlier` is that of a copy in the target."""
-    source, target, options = run.source, run.target, run.options
-    findings, tables, size_bytes, proposed = _check_versions(source, target), [], 0, LeftOut()
+    source = run.source
+    target = run.target
+    options = run.options
+    findings = _check_versions(source, target)
+    tables = []
+    size_bytes = 0
+    proposed = LeftOut()
     if not findings:  # The other checks need the catalogs of these versions.
         findings, proposed = await check_exclusions(source, target, run.state)
-        tables, size_bytes = await read_tables(source.session), await source.session.fetchval(_SIZE)
+        tables = await read_tables(source.session)
+        size_bytes = await source.session.fetchval(_SIZE)
         basics = await _check_pg_dump(source, target)
         basics += [] if earlier else await _check_empty(target, size_bytes, options)
         basics += await _check_roles(source, target, options)
@@ -58,7 +65,8 @@ async def check(run: ImportRun, earlier: State | None) -> CheckReport:
         if run.state.phase != Phase.COPYING:
             findings += await compare_logins(run)
         else:
-            tried, expressions = [not_checked("of other obstacles")], await failing_on_source(source)
+            tried = [not_checked("of other obstacles")]
+            expressions = await failing_on_source(source)
             if all(finding.severity != "obstacle" for finding in basics):
                 trial = replace(run, state=replace(deepcopy(run.state), omissions=[]), is_trial=True)
                 tried, expressions = await try_schema(trial, expressions, has_copy=earlier is not None)
@@ -93,7 +101,8 @@ async def _check_pg_dump(source: Side, target: Side) -> list[Finding]:
         major, _ = await asyncio.to_thread(tool_version, "pg_dump", target.major)
     except Refused as error:
         return [Finding("obstacle", "PgDump", str(error))]
-    message, fix = f"pg_dump {major} cannot read the source.", f"Put pg_dump {target.major} on the PATH."
+    message = f"pg_dump {major} cannot read the source."
+    fix = f"Put pg_dump {target.major} on the PATH."
     return [Finding("obstacle", "PgDump", message, fix)] if major < source.major else []
 
 
@@ -103,7 +112,8 @@ async def _check_empty(target: Side, size_bytes: int, options: Options) -> list[
     objects += await description.unsupported_objects(target.session)
     not_empty = Finding("obstacle", Reason.TARGET_NOT_EMPTY, "The target is not empty", "Use a new database.")
     found = about(not_empty, objects[:3])
-    needed, free = size_bytes * 5 // 4, options.target_free_bytes
+    needed = size_bytes * 5 // 4
+    free = options.target_free_bytes
     message = f"The target needs about {size(needed)} of free space, plus its WAL."
     if free is None:
         found.append(Finding("warning", "Space", message, "SQL does not show free space, so this was not checked."))
@@ -118,7 +128,8 @@ async def _check_roles(source: Side, target: Side, options: Options) -> list[Fin
         if not await side.session.fetchval(_OWNS_DATABASE):
             message = f"The {side.name}'s login does not own the database, so it cannot close it."
             found.append(Finding("obstacle", "NotOwner", message, f"Connect as {side.owner} or a member of it."))
-    renamed, existing = await renamed_roles(source, target, options.owner), await read_roles(target)
+    renamed = await renamed_roles(source, target, options.owner)
+    existing = await read_roles(target)
     found += about(Finding("warning", "OwnerChanges", "The owner changes"), [f"{a} to {b}" for a, b in renamed.items()])
     message = 'With the new owner, "$user" in the search path no longer finds these schemas'
     found += about(

@@ -68,7 +68,8 @@ async def _may_subscribe(side: Side) -> bool:
 
 
 def replication_obstacles(publisher: ReplicationFacts, subscriber: ReplicationFacts) -> Iterator[Finding]:
-    sender, receiver = publisher.name, subscriber.name
+    sender = publisher.name
+    receiver = subscriber.name
     if not publisher.can_decode:
         message = f"The {sender} has wal_level = {publisher.wal_level}."
         yield Finding("obstacle", "WalLevel", message, "Set it to logical and restart the server.")

@@ -30,7 +30,8 @@ async def try_schema(
     run: ImportRun, expressions: list[TableExpression], *, has_copy: bool
 ) -> tuple[list[Finding], list[TableExpression]]:
     """Return the findings, and those of the expressions that were not seen to work on the target."""
-    source, target = run.source, run.target
+    source = run.source
+    target = run.target
     try:
         before_rows, after_rows = await dump_schema(run)
         async with target.rolled_back():
@@ -75,28 +76,33 @@ async def _load(run: ImportRun, definitions: list[Definition]) -> list[Finding]:
 
 
 def _rejection(name: str, error: asyncpg.PostgresError) -> Finding:
-    text, (kind, _, extension) = safe_error_text(error), name.partition(" ")
-    reason, fix = "SchemaRejected", "Give the target what it lacks, or change or leave out the object."
+    text = safe_error_text(error)
+    kind, _, extension = name.partition(" ")
+    reason = "SchemaRejected"
+    fix = "Give the target what it lacks, or change or leave out the object."
     if "shared_preload_libraries" in str(error):
-        reason, fix = "LibraryNotLoaded", "Preload it there (in Kubernetes, add it to a Database's extensions)."
+        reason = "LibraryNotLoaded"
+        fix = "Preload it there (in Kubernetes, add it to a Database's extensions)."
     elif kind == "extension":
-        reason, fix = "MissingExtension", f"Create it there beforehand, or add {LeftOut(extensions=(extension,))}"
+        reason = "MissingExtension"
+        fix = f"Create it there beforehand, or add {LeftOut(extensions=(extension,))}"
     elif text.startswith("collation "):
-        reason, fix = (
-            "MissingCollation",
-            "Install that locale there, and run pg_import_system_collations('pg_catalog').",
-        )
+        reason = "MissingCollation"
+        fix = "Install that locale there, and run pg_import_system_collations('pg_catalog')."
     return Finding("obstacle", reason, f"The target rejects {name}: {text}.", fix)
 
 
 async def _compare(run: ImportRun) -> list[Finding]:
-    source, target, state = run.source, run.target, run.state
+    source = run.source
+    target = run.target
+    state = run.state
     await scope.leave_out(target, state.left_out)
     ours, theirs = await description.describe_both(run)
     differences = description.differences(ours, theirs, description.equivalents(ours, theirs))
     found = about(Finding("obstacle", DIFFERS, "The copy's schema would not be the source's"), differences)
     for rows in await paused_tables.filled_configuration(source):
-        table, writable = rows.table, "(nspname, relname) = ($1, $2) AND has_table_privilege(c.oid, 'INSERT')"
+        table = rows.table
+        writable = "(nspname, relname) = ($1, $2) AND has_table_privilege(c.oid, 'INSERT')"
         there = await read_tables(target.session, writable, table.schema, table.name)
         if not there or not set(table.copied_columns) <= set(there[0].copied_columns):
             message = f"The target's {table} lacks columns of the source's, or its login cannot write to it."

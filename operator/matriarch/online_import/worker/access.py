@@ -38,9 +38,11 @@ class SideAccess:
     """One side. Its key files are written to `folder`. Raises Refused if its URL is invalid."""
 
     def __init__(self, endpoint: Endpoint, folder: Path) -> None:
-        self.endpoint, self.is_cluster = endpoint, bool(endpoint.certificate)
+        self.endpoint = endpoint
+        self.is_cluster = bool(endpoint.certificate)
         self.remote = remote = parse_remote(endpoint.url, has_ca=bool(endpoint.ca))
-        self._ca, self._certificate = folder / "ca.crt", folder / "client.pem"
+        self._ca = folder / "ca.crt"
+        self._certificate = folder / "client.pem"
         folder.mkdir(mode=0o700, exist_ok=True)
         for file, text in ((self._ca, endpoint.ca), (self._certificate, endpoint.certificate)):
             staged = file.with_suffix(".new")  # a running pg_dump may read the file
@@ -74,7 +76,8 @@ class SideAccess:
         """Put the publisher's CA into a file on this cluster's primary. A new primary or Pod needs it again."""
         if not (self.is_cluster and publisher.endpoint.ca):
             return
-        path, lines = publisher._ca_on_subscriber(), publisher.endpoint.ca.splitlines()
+        path = publisher._ca_on_subscriber()
+        lines = publisher.endpoint.ca.splitlines()
         async with self._session() as session:
             stored = await session.fetchval("SELECT pg_read_file($1, true)", path) or ""
             if stored.splitlines() != lines:

@@ -17,7 +17,9 @@ class Exchange:
     """The methods raise Unavailable or ApiError."""
 
     def __init__(self, kube: Kube, namespace: str, name: str) -> None:
-        self._kube, self._namespace, self._name = kube, namespace, name
+        self._kube = kube
+        self._namespace = namespace
+        self._name = name
         self._lock = asyncio.Lock()
 
     async def read_task(self) -> tuple[Config, Request]:

@@ -31,7 +31,8 @@ from matriarch.online_import.worker.steps import ImportSteps
 log = logging.getLogger(__name__)
 
 TASK_POLL = 1.0  # seconds
-FIRST_BACKOFF, LONGEST_BACKOFF = 3.0, 60.0
+FIRST_BACKOFF = 3.0
+LONGEST_BACKOFF = 60.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -53,7 +54,8 @@ class Worker:
     _request: Request
 
     def __init__(self, exchange: Exchange, folder: Path) -> None:
-        self._exchange, self._folder = exchange, folder
+        self._exchange = exchange
+        self._folder = folder
         self._report = Report()
         self._steps: ImportSteps | None = None
         self._running: RunningStep | None = None
@@ -151,7 +153,8 @@ class Worker:
         return status
 
     def _facts(self, request: Request, status: ImportStatus | None) -> ImportFacts:
-        report, refusal = self._report, self._report.refusal
+        report = self._report
+        refusal = self._report.refusal
         is_refused = refusal is not None and refusal.request == request.id
         return ImportFacts(
             stage=request.stage,
@@ -209,8 +212,10 @@ class Worker:
         report = self._report
         if verdict.reason != report.reason:
             log.info("%s: %s", verdict.reason, verdict.message)
-        report.request, report.readiness = request.id, verdict.standing
-        report.reason, report.message = verdict.reason, verdict.message
+        report.request = request.id
+        report.readiness = verdict.standing
+        report.reason = verdict.reason
+        report.message = verdict.message
         try:
             await self._exchange.write_report(report)
         except MatriarchError as error:

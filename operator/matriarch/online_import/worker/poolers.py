@@ -37,7 +37,10 @@ class PoolerRouter:
         confirm: Callable[[], None],
         longest_drain: float,
     ) -> None:
-        self._http, self._sides, self._pods, self._confirm = http, sides, pods, confirm
+        self._http = http
+        self._sides = sides
+        self._pods = pods
+        self._confirm = confirm
         self._tls = {name: side.pooler_tls() for name, side in sides.items() if side.is_cluster}
         self._drains = [FIRST_DRAIN] * SHORT_ATTEMPTS + [max(FIRST_DRAIN, longest_drain)]
         self._held_since: float | None = None
@@ -80,7 +83,8 @@ class PoolerRouter:
         """A pooler that cannot be reached ends its hold by itself."""
         await asyncio.gather(*map(self._release, self._pods()))
         if self._held_since is not None:
-            self.held_seconds, self._held_since = time.monotonic() - self._held_since, None
+            self.held_seconds = time.monotonic() - self._held_since
+            self._held_since = None
 
     async def _release(self, pod: PoolerPod) -> None:
         for attempt in range(1 if pod.is_leaving else RELEASE_ATTEMPTS):

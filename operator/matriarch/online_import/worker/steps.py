@@ -45,7 +45,9 @@ class ImportSteps:
         request: Callable[[], Request],
         record: Callable[[dict[str, Any]], Awaitable[None]],
     ) -> None:
-        self.config, self._request, self._record = config, request, record
+        self.config = config
+        self._request = request
+        self._record = record
         self._source = source = SideAccess(config.source, folder / "source")
         self._target = target = SideAccess(config.target, folder / "target")
         self._sides = {"source": source, "target": target}

@@ -60,7 +60,8 @@ class Parameter:
         match = _NUMBER.fullmatch(value)
         if match is None:
             raise ValueError(f"{value!r} is not a number{self._with_unit()}")
-        number, unit = _decimal(match["number"], whole=self.type == "integer"), match["unit"]
+        number = _decimal(match["number"], whole=self.type == "integer")
+        unit = match["unit"]
         if not unit:
             return number
         if unit not in self.units:
@@ -86,7 +87,8 @@ class Parameter:
                 return None
 
     def _is_word(self, value: str) -> bool:
-        words, word = {word.lower() for word in self.words}, value.lower()
+        words = {word.lower() for word in self.words}
+        word = value.lower()
         hidden = {"debug"} if "debug2" in words else set()
         if {"on", "off"} <= words:  # these were once booleans, and still accept the other boolean spellings
             hidden |= {"true", "false", "yes", "no", "1", "0"}
@@ -155,7 +157,8 @@ def truth(value: str) -> bool | None:
 
 def _decimal(text: str, *, whole: bool) -> Decimal:
     """Parse like strtol() with base 0 if `whole` (0x is hexadecimal, a leading 0 is octal), else like strtod()."""
-    sign, digits = (-1 if text.startswith("-") else 1), text.lstrip("+-")
+    sign = -1 if text.startswith("-") else 1
+    digits = text.lstrip("+-")
     if digits[:2] in {"0x", "0X"}:
         return Decimal(sign * int(digits, 16))
     if whole and re.fullmatch(r"0\d+", digits):

@@ -69,7 +69,8 @@ def _normalize(fields: list[str]) -> str:
         raise ValueError(f"the only option allowed after the method is {_CLIENT_CERTIFICATE}")
     if kind != "hostssl" and (options or method == "cert"):
         raise ValueError("client certificates need TLS; begin the line with hostssl")
-    database_names, user_names = _names(databases), _names(users)
+    database_names = _names(databases)
+    user_names = _names(users)
     if "replication" in database_names:
         raise ValueError("physical replication is reserved; for logical replication, name the database")
     for user in (name.strip('"') for name in user_names):

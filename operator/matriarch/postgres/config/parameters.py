@@ -89,7 +89,9 @@ def needs_restart(names: Iterable[str], version: str) -> tuple[str, ...]:
 
 def change(old: Mapping[str, str], new: Mapping[str, str], version: str) -> Change:
     """Compare two valid parameter sets, and return how and in which order to apply them."""
-    known, old, new = catalogue(version), merge(old), merge(new)
+    known = catalogue(version)
+    old = merge(old)
+    new = merge(new)
     differing = sorted(n for n in old.keys() | new.keys() if _differs(known.get(n), old.get(n), new.get(n)))
     restart = needs_restart(differing, version)
     steps = {n: _step(known[n], old.get(n), new.get(n)) for n in differing if n in SHARED_DEFAULTS}
@@ -236,5 +238,6 @@ def _meaning(parameter: Parameter, value: str) -> object:
 
 def _step(parameter: Parameter, old: str | None, new: str | None) -> int:
     default = str(SHARED_DEFAULTS[parameter.name])
-    before, after = parameter.number(old or default), parameter.number(new or default)
+    before = parameter.number(old or default)
+    after = parameter.number(new or default)
     return (after > before) - (after < before)

@@ -73,7 +73,8 @@ def render(pool: Pool, *, socket_dir: str, tls_folder: str) -> str:
     In `tls_folder`, tls.crt is the pooler's login to PostgreSQL, server-ca.crt verifies PostgreSQL, and server.crt is
     what clients see.
     """
-    server, reset = f"host={pool.host} port=5432", {}
+    server = f"host={pool.host} port=5432"
+    reset = {}
     if pool.reset and pool.mode == "transaction":
         # A changed connect_query makes a reload retire the existing connections, which may still have a tenant.
         server += " connect_query='RESET ALL'"

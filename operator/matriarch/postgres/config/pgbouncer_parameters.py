@@ -94,7 +94,8 @@ def fold_into_fields(fields: Mapping[str, Any]) -> dict[str, Any]:
 
     Invalid and contradicting values stay in `parameters`, where `setting_problem()` refuses them.
     """
-    folded, remaining = dict(fields), {}
+    folded = dict(fields)
+    remaining = {}
     in_force = _IN_FORCE | {"pool_mode": fields.get("poolMode", "transaction")}
     for name, value in fields.get("parameters", {}).items():
         alias = ALIASES.get(name)

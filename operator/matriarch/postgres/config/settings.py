@@ -22,7 +22,9 @@ ISOLATION = "default_transaction_isolation"
 SERIALIZABLE_WRITES = "matriarch.serializable"
 """Set on the coordinator of a sharded cluster. Its primary then defaults to SERIALIZABLE, which standbys reject."""
 
-KB, MB, GB = 1 << 10, 1 << 20, 1 << 30
+KB = 1 << 10
+MB = 1 << 20
+GB = 1 << 30
 
 # A standby needs at least the primary's value of each; see `controldata.STANDBY_CRITICAL`.
 SHARED_DEFAULTS = {

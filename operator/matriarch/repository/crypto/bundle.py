@@ -108,7 +108,8 @@ def with_passphrase(key_id: str, secret: bytes, passphrase: str) -> dict[str, An
             f"The passphrase is shorter than {MIN_PASSPHRASE_LENGTH} characters; use several words.",
             reason=Reason.BAD_KEY,
         )
-    salt, nonce = secrets.token_bytes(16), secrets.token_bytes(12)
+    salt = secrets.token_bytes(16)
+    nonce = secrets.token_bytes(12)
     wrapping = _scrypt(passphrase, salt, _N, _R, _P)
     wrapped = AESGCM(wrapping).encrypt(nonce, secret, _aad(key_id, _N, _R, _P))
     return {

@@ -202,7 +202,9 @@ class Opener:
     """
 
     def __init__(self, dek: Dek | None = None, *, keys: Iterable[Kek] = (), context: Mapping[str, Any] | None = None):
-        self._dek, self._keys, self._context = dek, tuple(keys), context
+        self._dek = dek
+        self._keys = tuple(keys)
+        self._context = context
         self._held = bytearray()
         self._chunks: _Chunks | None = None
         self._sealed = 0

@@ -45,7 +45,8 @@ class Derivation:
     @classmethod
     def from_slot(cls, slot: Mapping[str, Any]) -> Self | None:
         """Return the slot's derivation, or None if it has none or its parameters are out of bounds."""
-        n, p = slot.get("n"), slot.get("p")
+        n = slot.get("n")
+        p = slot.get("p")
         if (slot.get("kdf"), slot.get("r")) != ("scrypt", "8") or n not in _ALLOWED_N or p not in _ALLOWED_P:
             return None
         try:

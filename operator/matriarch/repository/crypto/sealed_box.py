@@ -58,7 +58,8 @@ def seal(public: bytes, secret: bytes, purpose: str, name: str) -> dict[str, str
 
 def unseal(private: bytes, slot: Mapping[str, Any], purpose: str, name: str) -> bytes:
     """Decrypt a slot. Raises InvalidTag, ValueError, KeyError or TypeError unless key, purpose and name match."""
-    sender, public = unhex(slot["epk"]), public_of(private)
+    sender = unhex(slot["epk"])
+    public = public_of(private)
     shared = X25519PrivateKey.from_private_bytes(private).exchange(X25519PublicKey.from_public_bytes(sender))
     aad = _associated_data(purpose, name, public)
     key, nonce = _key(shared, sender, public, aad)

@@ -99,7 +99,8 @@ class AzureBlob(RemoteStore[AzureStore, ContainerClient]):
 
     def _ranges(self, key: str, first: int, step: int, *, limit: int | None = None) -> Iterator[bytes]:
         """Yield a blob's `first` bytes, and then the rest in ranges of `step` bytes."""
-        size, etag = 0, ""
+        size = 0
+        etag = ""
 
         def fetch_first() -> bytes:
             nonlocal size, etag
@@ -222,7 +223,9 @@ class BlockUpload:
     """Implements `base.Upload`. One block is sent while the next one fills. A small object is sent as one request."""
 
     def __init__(self, store: AzureBlob, key: str, part: int) -> None:
-        self._store, self._key, self._part = store, key, part
+        self._store = store
+        self._key = key
+        self._part = part
         self._buffer = bytearray()
         self._id = secrets.token_hex(16)  # keeps the blocks of two writers of one key apart
         self._blocks: list[str] = []

@@ -91,7 +91,8 @@ def download_range(blob: BlobClient, offset: int, length: int, etag: str = "") -
     if etag:
         options |= {"etag": etag, "match_condition": MatchConditions.IfNotModified}
     properties = blob.download_blob(offset, length, **options).properties
-    data, size = bodies.pop(), int(str(properties.content_range).rpartition("/")[2])
+    data = bodies.pop()
+    size = int(str(properties.content_range).rpartition("/")[2])
     if len(data) != (expected := min(length, size - offset)):
         raise ConnectionError(f"the response has {len(data)} bytes instead of {expected}")
     if not properties.etag:
@@ -146,5 +147,6 @@ def _protect_logs() -> None:
 
 
 def _redact_record(record: logging.LogRecord) -> bool:
-    record.msg, record.args = redact(record.getMessage()), ()
+    record.msg = redact(record.getMessage())
+    record.args = ()
     return True

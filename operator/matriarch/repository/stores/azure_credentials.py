@@ -79,9 +79,11 @@ def _sas_token(text: str) -> AzureCredential | None:
 def _connection_string(text: str) -> AzureCredential | None:
     fields = {name.strip().lower(): value.strip() for name, _, value in (f.partition("=") for f in text.split(";"))}
     found = _account_key(fields.get("accountkey", "")) or _sas_token(fields.get("sharedaccesssignature", ""))
-    account, endpoint = fields.get("accountname"), fields.get("blobendpoint")
+    account = fields.get("accountname")
+    endpoint = fields.get("blobendpoint")
     if endpoint is None and account is not None:
-        scheme, suffix = fields.get("defaultendpointsprotocol", "https"), fields.get("endpointsuffix")
+        scheme = fields.get("defaultendpointsprotocol", "https")
+        suffix = fields.get("endpointsuffix")
         endpoint = f"{scheme}://{account}.blob.{suffix or 'core.windows.net'}"
     if found is None or not re.fullmatch(ENDPOINT, endpoint or "") or (account and not re.fullmatch(ACCOUNT, account)):
         return None

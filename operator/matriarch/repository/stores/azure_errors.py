@@ -26,7 +26,8 @@ class RequestFailed(Exception):  # noqa: N818 - named for the outcome
 
     def __init__(self, text: str, status: int | None = None, code: str = "") -> None:
         super().__init__(text)
-        self.status, self.code = status, code
+        self.status = status
+        self.code = code
 
 
 def redact(text: str) -> str:
@@ -64,7 +65,8 @@ def explain(error: Exception, where: str) -> MatriarchError:
     """Convert a RequestFailed. Other exceptions are programming errors, and are re-raised."""
     if not isinstance(error, RequestFailed):
         raise error
-    status, code = error.status, error.code
+    status = error.status
+    code = error.code
     if code == "ContainerNotFound":
         return Refused(
             f"The container of {where} does not exist; create it or specify another one.", reason=Reason.BUCKET_MISSING

@@ -105,7 +105,8 @@ class Gcs(RemoteStore[GcsStore, Any]):
     def get(self, key: str) -> bytes | None:
         def once() -> bytes:
             with self._opened(key, {}) as answer:
-                size, data = length(answer), bytearray()
+                size = length(answer)
+                data = bytearray()
                 for piece in answer.iter_content(PIECE):
                     data += piece
                     if max(size, len(data)) > MAX_GET_BYTES:
@@ -119,8 +120,11 @@ class Gcs(RemoteStore[GcsStore, Any]):
         return self._unless_missing(key, once)
 
     def pieces(self, key: str) -> Iterator[bytes]:
-        done, total, generation = 0, -1, ""
-        crc, expected_crc = Crc(), None
+        done = 0
+        total = -1
+        generation = ""
+        crc = Crc()
+        expected_crc = None
         failing_since = 0.0
         while total < 0 or done < total:
             try:
@@ -269,7 +273,8 @@ class ResumableUpload:
     """Implements `base.Upload`. A small object is sent as one conditional request."""
 
     def __init__(self, store: Gcs, key: str, part: int | None = None) -> None:
-        self._store, self._key = store, key
+        self._store = store
+        self._key = key
         self._part = part or PART
         self._buffer = bytearray()
         self._session: str | None = None
@@ -292,7 +297,8 @@ class ResumableUpload:
                     self._session = self._begin()
                 self._landed()
             except ObjectExists:
-                self._session, self._taken = None, True
+                self._session = None
+                self._taken = True
                 self._buffer.clear()
                 return
             self._crc.update(part)
@@ -319,7 +325,8 @@ class ResumableUpload:
 
     def _landed(self) -> None:
         if self._flying is not None:
-            flying, self._flying = self._flying, None
+            flying = self._flying
+            self._flying = None
             flying.result()
 
     def finish(self) -> None:
@@ -330,7 +337,8 @@ class ResumableUpload:
             self._pool.shutdown()
             self._store.put(self._key, bytes(self._buffer), if_absent=True)
             return
-        last, self._buffer = bytes(self._buffer), bytearray()
+        last = bytes(self._buffer)
+        self._buffer = bytearray()
         self._crc.update(last)
         try:
             self._landed()
@@ -343,13 +351,16 @@ class ResumableUpload:
 
     def _transmit(self, session: str, start: int, part: bytes, *, total: int | None = None) -> None:
         """Send a part until the store has all of it. `total` is set for the last part, which completes the object."""
-        at, unsure, lost = start, False, False
+        at = start
+        unsure = False
+        lost = False
         end = start + len(part)
 
         def once() -> None:
             nonlocal at, unsure, lost
             while True:
-                asked, unsure = unsure, True
+                asked = unsure
+                unsure = True
                 try:
                     body = b"" if asked else part[at - start :]
                     done, at = self._send(session, None if asked else at, body, total)
@@ -434,6 +445,7 @@ class ResumableUpload:
             with suppress(Exception):
                 self._flying.result(timeout=30)
         if self._session is not None:
-            session, self._session = self._session, None
+            session = self._session
+            self._session = None
             with suppress(Exception):  # the store may be down, and the session expires after a week anyway
                 self._store.session.delete(session, timeout=self._store.timeout, allow_redirects=False)

@@ -190,7 +190,8 @@ class LocalDirectory:
 
 class _LocalUpload:
     def __init__(self, path: Path, *, replace: bool) -> None:
-        self._path, self._replace = path, replace
+        self._path = path
+        self._replace = replace
         self._part = path.with_name(f".{path.name}.{secrets.token_hex(8)}{_PART}")
         with _explained(self._part):
             path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)

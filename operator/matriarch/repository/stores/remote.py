@@ -35,7 +35,8 @@ class RemoteStore(ABC, Generic[Spec, Client]):
         self, spec: Spec, stop: StopFlag | None = None, *, outage: float | None = None, connections: int | None = None
     ) -> None:
         """`outage` is how many seconds a call retries. `connections` is the number of concurrent calls."""
-        self._spec, self._patience = spec, outage
+        self._spec = spec
+        self._patience = outage
         self._connections = connections or self.CONNECTIONS
         self._stop = stop or StopFlag()
         self._prefix = self._key_prefix(spec.prefix)
@@ -108,14 +109,16 @@ def with_retries(
     `settled` errors are raised unchanged. `explain` converts all others: Unavailable is retried for up to `limit`
     seconds, and the rest are raised immediately. `stop` interrupts the wait.
     """
-    began, pauses = time.monotonic(), backoffs(_FIRST, _LONGEST)
+    began = time.monotonic()
+    pauses = backoffs(_FIRST, _LONGEST)
     while True:
         try:
             return once()
         except settled:
             raise
         except Exception as error:
-            explained, pause = explain(error), next(pauses)
+            explained = explain(error)
+            pause = next(pauses)
             if not isinstance(explained, Unavailable) or time.monotonic() - began + pause > limit:
                 raise explained from error
         stop.sleep(pause)

@@ -118,7 +118,9 @@ class S3(RemoteStore[S3Store, "S3Client"]):
 
     def pieces(self, key: str, **of: Any) -> Iterator[bytes]:
         """Yield the object's bytes. `of` holds GetObject arguments that select a version."""
-        done, etag, total = 0, "", -1
+        done = 0
+        etag = ""
+        total = -1
         failing_since = 0.0
         while total < 0 or done < total:
             try:
@@ -324,7 +326,9 @@ class MultipartUpload:
     """Uploads parts from immutable buffers, IN_FLIGHT at a time. A small object is sent as one conditional PUT."""
 
     def __init__(self, store: S3, key: str, estimate: int, part: int | None) -> None:
-        self._store, self._key, self._size = store, key, partial(part_size, estimate, least=part)
+        self._store = store
+        self._key = key
+        self._size = partial(part_size, estimate, least=part)
         self._target = store.locate(key)
         self._buffer = bytearray()
         self._id: str | None = None
@@ -360,8 +364,10 @@ class MultipartUpload:
         while len(self._flying) >= IN_FLIGHT:
             self._land()
         self._begun += 1
-        number, upload = self._begun, self._id
-        part, self._buffer = self._buffer, bytearray()
+        number = self._begun
+        upload = self._id
+        part = self._buffer
+        self._buffer = bytearray()
 
         def send() -> str:
             # The digest is computed in the upload thread, so that the writer can fill the next part.

@@ -71,7 +71,8 @@ class MigrationJobTemplate:
 
 def migration_job(job: Object, template: MigrationJobTemplate) -> Object:
     """Complete a Job from `job.job` or `drill_job.drill_job`, and return it."""
-    spec, pod = template.spec, job["spec"]["template"]["spec"]
+    spec = template.spec
+    pod = job["spec"]["template"]["spec"]
     job["spec"].pop("ttlSecondsAfterFinished", None)  # set once the result is recorded
     if template.credentials is not None:
         keys = ("uri", "ca.crt", *(["password"] if template.superuser else []))
@@ -107,7 +108,8 @@ def _add_copy(job: Object, image: str, path: str) -> None:
 
 
 def _add_tool(job: Object, image: str, template: MigrationJobTemplate) -> None:
-    spec, pod = template.spec, job["spec"]["template"]["spec"]
+    spec = template.spec
+    pod = job["spec"]["template"]["spec"]
     exchange = mount_volume(
         pod, {"name": "exchange", "emptyDir": {"medium": "Memory", "sizeLimit": "1Mi"}}, EXCHANGE_FOLDER
     )
@@ -119,7 +121,8 @@ def _add_tool(job: Object, image: str, template: MigrationJobTemplate) -> None:
     env: dict[str, Mapping[str, Any]] = {"HOME": {"value": "/tmp"}}  # noqa: S108 - as above
     for variable in spec.env or ():
         if variable.secret_key_ref is not None and template.deploys:
-            reference, login = variable.secret_key_ref.model_dump(), template.tool_login
+            reference = variable.secret_key_ref.model_dump()
+            login = template.tool_login
             if login is not None and login.is_required and reference["name"] == template.credentials:
                 reference["name"] = login.secret
             env[variable.name] = {"valueFrom": {"secretKeyRef": reference}}

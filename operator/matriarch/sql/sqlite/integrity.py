@@ -38,9 +38,11 @@ def check_integrity(connection: apsw.Connection, *, quick: bool = False) -> Inte
     except apsw.SQLError as error:
         incomplete = str(error)
     try:
-        faults, pages_checked = page_faults(connection), True
+        faults = page_faults(connection)
+        pages_checked = True
     except apsw.SQLError:  # A virtual table needs the application's tokenizer.
-        faults, pages_checked = (), False
+        faults = ()
+        pages_checked = False
     if not quick and not faults:
         for (table,) in connection.execute("SELECT name FROM sqlite_schema WHERE type = 'table'").fetchall():
             with contextlib.suppress(apsw.SQLError):
@@ -58,7 +60,8 @@ def require_intact(connection: apsw.Connection, what: Path | str, *, quick: bool
 
 def check_length(connection: apsw.Connection, path: Path) -> None:
     """Raise CorruptError if the file is truncated: SQLite reads the missing part as zeros. Needs a transaction."""
-    pages, page_size = connection.pragma("page_count"), connection.pragma("page_size")
+    pages = connection.pragma("page_count")
+    page_size = connection.pragma("page_size")
     size = path.stat().st_size
     missing = range(size // page_size + 1, pages + 1)
     # The file lacks pages until a checkpoint has copied them from the WAL, and one may be running.

@@ -25,7 +25,8 @@ _TABLE = """
         WHERE attrelid = c.oid AND attnum > 0 AND NOT attisdropped ORDER BY attnum)
     FROM pg_dist_partition JOIN pg_class c ON c.oid = logicalrelid WHERE c.oid = to_regclass($1)
 """
-_COPY, _OLD = "pg_temp.matriarch_backfill", "matriarch_old"
+_COPY = "pg_temp.matriarch_backfill"
+_OLD = "matriarch_old"
 
 
 async def execute(session: Connection, sql: str) -> None:
@@ -48,7 +49,8 @@ async def execute(session: Connection, sql: str) -> None:
 async def _update_through_copy(
     session: Connection, update: re.Match[str], oid: int, name: str, shard_key: str | None, columns: list[str]
 ) -> None:
-    table, listed = update["table"], ", ".join(columns)
+    table = update["table"]
+    listed = ", ".join(columns)
     key = await read_row_key(session, oid)
     size = f"SELECT coalesce(sum(pg_column_size(ROW({listed}))), 0) FROM {table}"  # noqa: S608
     if not key or await session.fetchval(size) > LARGEST_BYTES:

@@ -47,7 +47,8 @@ async def read_row_key(session: Connection, table: int, *, without: Sequence[str
 async def read_relations(session: Connection, topology: Topology, *, has_citus: bool = True) -> list[Relation]:
     distributed = {oid: (kind, key) for oid, kind, key in await session.fetch(_DISTRIBUTED)} if has_citus else {}
     rows = {row["oid"]: row for row in await session.fetch(_RELATIONS, topology.owner)}
-    unique_keys, uses = await keys.read_keys(session, rows), await read_sequence_uses(session, rows)
+    unique_keys = await keys.read_keys(session, rows)
+    uses = await read_sequence_uses(session, rows)
     return [
         Relation(
             name=(row["nspname"], row["relname"]),

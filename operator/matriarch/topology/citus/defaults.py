@@ -48,7 +48,8 @@ async def equal_copies(session: Connection, statement: Statement) -> AsyncIterat
     yield
     if not before:
         return
-    after, varies = await _read_columns(session), await _conversion_varies(session, statement)
+    after = await _read_columns(session)
+    varies = await _conversion_varies(session, statement)
     files = {table: column["relfilenode"] for (table, _), column in before.items()}
     filled: dict[int, list[str]] = {}
     for (table, number), column in after.items():

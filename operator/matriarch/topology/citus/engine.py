@@ -89,7 +89,8 @@ async def reconcile(members: Members, journal: Journal) -> Outcome:
 
 
 async def _reconcile(coordinator: Connection, members: Members, journal: Journal) -> Outcome:
-    topology, shards = members.topology, shards_of(members.topology)
+    topology = members.topology
+    shards = shards_of(members.topology)
     await _install(coordinator, topology.members[0])
     if not topology.converting:
         await ddl_guard.install(coordinator, topology)

@@ -156,7 +156,8 @@ class CitusDatabase(PostgresDatabase):
 
     async def _adapt(self, statement: Statement) -> str | None:
         """Prepare for a statement, and return the text to run. None leaves out a foreign key that is not enforced."""
-        session, topology = self._session, self._members.topology
+        session = self._session
+        topology = self._members.topology
         code = block_code(statement) if statement.match(r"DO\b") else statement.code
         for altered in re.finditer(rf"(?i){_ALTER_TABLE}[^;]*\bREFERENCES\b[^;]*", code):
             targets = re.findall(rf"(?i)\bREFERENCES ({QUALIFIED})", altered[0])

@@ -43,7 +43,8 @@ def shard_passwords(members: Members, roles: Mapping[str, Role]) -> dict[str, st
 
 async def save_passwords(session: Connection, passwords: Mapping[str, str]) -> None:
     """Record the mirrored roles in `pg_dist_authinfo`, with their passwords only if no password file exists."""
-    stored, in_file = await _read_passwords(session), await session.fetchval(HAS_PASSWORD_FILE)
+    stored = await _read_passwords(session)
+    in_file = await session.fetchval(HAS_PASSWORD_FILE)
     for name, password in passwords.items():
         authinfo = "" if in_file else "password=" + conninfo_value(password)
         if stored.get(name) != authinfo:
@@ -73,7 +74,8 @@ def plan_roles(
     roles: Mapping[str, Role], present: Mapping[str, Role], passwords: Mapping[str, str], owner: str
 ) -> list[str]:
     """Return the statements that make a shard's roles (`present`) match the coordinator's. Pure."""
-    changes, grants = [], []
+    changes = []
+    grants = []
     for name, role in roles.items():
         found = present.get(name)
         verifier = _verifier(passwords[name])

@@ -19,7 +19,8 @@ def find_obstacles(
     topology: Topology, relations: Sequence[Relation], foreign_keys: Sequence[ForeignKey], tables: Collection[Name]
 ) -> list[Obstacle]:
     """Return the obstacles to distributing `tables`."""
-    sharded, by_name = sharded_tables(topology, relations), {relation.name: relation for relation in relations}
+    sharded = sharded_tables(topology, relations)
+    by_name = {relation.name: relation for relation in relations}
     found = [each for name in tables for each in _table_obstacles(by_name[name], sharded.get(name))]
     for key in foreign_keys:
         if key.table in tables or key.target in tables:
@@ -31,9 +32,11 @@ def coordinator_key_obstacles(
     topology: Topology, relations: Sequence[Relation], foreign_keys: Sequence[ForeignKey], pending: Collection[Name]
 ) -> Iterator[Obstacle]:
     """Judge the foreign keys from tables that stay on the coordinator to those that are distributed already."""
-    sharded, settled = sharded_tables(topology, relations), {r.name: r for r in relations if r.name not in pending}
+    sharded = sharded_tables(topology, relations)
+    settled = {r.name: r for r in relations if r.name not in pending}
     for key in foreign_keys:
-        source, target = settled.get(key.table), settled.get(key.target)
+        source = settled.get(key.table)
+        target = settled.get(key.target)
         if source and target and source.kind == "local" and target.kind != "local":
             yield from foreign_key_obstacles(key, sharded, settled)
 
@@ -67,7 +70,8 @@ def foreign_key_obstacles(
     key: ForeignKey, sharded: Mapping[Name, Table], relations: Mapping[Name, Relation]
 ) -> Iterator[Obstacle]:
     subject = f"The foreign key {key.name} from {label(key.table)} to {label(key.target)}"
-    source, target = sharded.get(key.table), sharded.get(key.target)
+    source = sharded.get(key.table)
+    target = sharded.get(key.target)
     ends = [relations[name] for name in (key.table, key.target) if name in relations]
     if target is not None and crosses_shards(key, sharded):
         if not (table := source or target).unenforced:

@@ -80,7 +80,8 @@ def plan_statements(
 
     Foreign keys are dropped first and added last, so that the order of the tables does not matter.
     """
-    sharded, chosen = sharded_tables(topology, relations), [r for r in relations if r.name in tables]
+    sharded = sharded_tables(topology, relations)
+    chosen = [r for r in relations if r.name in tables]
     affected = [
         (f"ALTER TABLE {quote(*(key.partition or key.table))}", quote(key.name), adapt_foreign_key(key, sharded))
         for key in foreign_keys
@@ -125,7 +126,8 @@ def _convert(relation: Relation, table: Table | None, buckets: int) -> list[str]
 
 
 def crosses_shards(key: ForeignKey, sharded: Mapping[Name, Table]) -> bool:
-    source, target = sharded.get(key.table), sharded.get(key.target)
+    source = sharded.get(key.table)
+    target = sharded.get(key.target)
     if target is None:
         return False
     pairs = list(zip(key.columns, key.target_columns or [target.key] * len(key.columns), strict=False))

@@ -71,7 +71,8 @@ async def read_distribution(
     `only_linked` limits it to tables that are connected with distributed ones, by existing foreign keys or by these.
     """
     relations = await read_relations(session, topology, has_citus=has_citus)
-    tables, keys = pending_tables(topology, relations), await read_foreign_keys(session)
+    tables = pending_tables(topology, relations)
+    keys = await read_foreign_keys(session)
     if only_linked is not None:
         tables = linked_tables(tables, relations, [*only_linked, *((key.table, key.target) for key in keys)])
     obstacles = find_obstacles(topology, relations, keys, tables)
@@ -80,7 +81,8 @@ async def read_distribution(
     if not tables:
         return Distribution(obstacles=obstacles)
     for table in topology.tables if scan else ():
-        name, key = (table.schema, table.name), table.key or ""
+        name = (table.schema, table.name)
+        key = table.key or ""
         query = f"SELECT 1 FROM {quote(*name)} WHERE {quote(key)} IS NULL LIMIT 1"  # noqa: S608
         if name in tables and await session.fetchval(_MAY_HAVE_NULLS, *name, key) and await session.fetch(query):
             obstacles.append(Obstacle(f"Table {label(name)} has rows whose key {key} is NULL. Give them a value."))

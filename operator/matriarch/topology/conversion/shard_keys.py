@@ -72,7 +72,8 @@ def propose_tables(
     roots = (keys | children.keys()) - {child for each in children.values() for child in each}
 
     def family(root: ColumnName) -> list[ColumnName]:
-        found, seen = [root], {root[0]}
+        found = [root]
+        seen = {root[0]}
         for parent in found:  # The list grows meanwhile.
             for child in children.get(parent, ()):
                 if child[0] not in seen:

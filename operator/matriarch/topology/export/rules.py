@@ -39,7 +39,8 @@ def _differences(name: str, source: Table | None, target: Table | None) -> Itera
     old, new = ({c.name: c.type + " (generated)" * c.generated for c in t.columns} for t in (source, target))
     for column in sorted(old.keys() | new.keys()):
         if old.get(column) != new.get(column):
-            before, after = old.get(column, "missing"), new.get(column, "missing")
+            before = old.get(column, "missing")
+            after = new.get(column, "missing")
             yield f"Column {column} of {name} is {before} in the source, and {after} in the target."
 
 
@@ -50,7 +51,8 @@ def sequence_states(sources: Sequence[Catalog], target: Catalog) -> dict[Sequenc
     """
     furthest: dict[SequenceFacts, Position] = {}
     for source in sources:
-        positions, old = {each.identifier: at for each, at in source.sequences.items()}, source.column_sequences
+        positions = {each.identifier: at for each, at in source.sequences.items()}
+        old = source.column_sequences
         origins = {new: old[column] for column, new in target.column_sequences.items() if column in old}
         for each in target.sequences:
             found = positions.get(origins.get(each, each).identifier)

@@ -63,7 +63,8 @@ async def export(sources: Sequence[Server], target: Server, tracker: ProgressTra
 
 async def _export(sources: list[Session], target: Session, tracker: ProgressTracker, *, replace: bool) -> ExportResult:
     tracker.step("check")
-    catalogs, catalog = [await read_catalog(source) for source in sources], await read_catalog(target)
+    catalogs = [await read_catalog(source) for source in sources]
+    catalog = await read_catalog(target)
     if obstacles := dict.fromkeys(rules.obstacles(catalogs, catalog)):
         raise Refused(f"Nothing was copied. {' '.join(obstacles)}", reason=REFUSED)
     for source in sources:
@@ -136,7 +137,8 @@ async def _set_sequences(target: Session, sources: Sequence[Catalog], catalog: C
 async def _verify(
     sources: Sequence[tuple[Session, Catalog]], target: Session, tables: Sequence[Table], tracker: ProgressTracker
 ) -> dict[str, int]:
-    rows, encoding = {}, transfer_encoding(sources[0][0], target)
+    rows = {}
+    encoding = transfer_encoding(sources[0][0], target)
     for table in tables:
         tracker.note = table.name
         stored = await _checksum(target, table, encoding)

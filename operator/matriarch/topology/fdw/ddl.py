@@ -22,7 +22,8 @@ def bucket_statements(
     before: Templates, after: Templates, bucket: int, buckets: int, conversions: Conversions
 ) -> list[str]:
     """Return the statements for one bucket. Its schema must be the first in the search path."""
-    old, new = _bucket_constraints(before), _bucket_constraints(after)
+    old = _bucket_constraints(before)
+    new = _bucket_constraints(after)
     statements = [_drop_constraint(*old[each]) for each in reversed(old) if each not in new]
     statements += [f"DROP TABLE {quote(name)}" for name in before if name not in after]
     for name, table in after.items():
@@ -54,7 +55,8 @@ def _drop_constraint(table: str, constraint: Constraint) -> str:
 
 
 def _change_constraint(table: str, old: Constraint | None, new: Constraint) -> Iterator[str]:
-    alter, name = f"ALTER TABLE {quote(table)}", quote(new.name)
+    alter = f"ALTER TABLE {quote(table)}"
+    name = quote(new.name)
     if old is None:
         yield new.definition if new.kind == "i" else f"{alter} ADD CONSTRAINT {name} {new.definition}"
     elif old.name != new.name:
@@ -95,7 +97,8 @@ def _alter_columns(before: Template, after: Template, conversions: Conversions, 
     dropped = sorted((old[number] for number in old.keys() - kept), key=lambda each: (not each.generated, each.number))
     actions = [f"DROP COLUMN {quote(column.name)}" for column in dropped]
     for column in after.columns:
-        previous, alter = old.get(column.number), f"ALTER COLUMN {quote(column.name)}"
+        previous = old.get(column.number)
+        alter = f"ALTER COLUMN {quote(column.name)}"
         if previous is None:
             actions.append(f"ADD COLUMN {_column_definition(column, with_default=True)}")
             if column.default and not column.generated and not is_router:

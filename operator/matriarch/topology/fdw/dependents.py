@@ -95,7 +95,8 @@ async def _read_dependent(session: Connection, each: ObjectId) -> Dependent | No
     row = await session.fetchrow(_DEFINITIONS[each.catalog], each.oid) if each.catalog in _DEFINITIONS else None
     if row is None:
         return None
-    (kind, owner, definition), name = row, await session.fetchval(_IDENTITY, *each)
+    kind, owner, definition = row
+    name = await session.fetchval(_IDENTITY, *each)
     populated = "SELECT relispopulated FROM pg_class WHERE oid = $1"
     has_rows = kind == "MATERIALIZED VIEW" and await session.fetchval(populated, each.oid)
     create = f"{definition};{await read_properties(session, each, kind)}"

@@ -83,7 +83,9 @@ async def _drop_earlier_attempt(step: StepTransaction, tables: Mapping[int, Tabl
 
 
 async def _replace_tables(step: StepTransaction, tables: Mapping[int, Table], progress: Callable[[str], None]) -> None:
-    session, before, ids = step.session, step.templates, [ObjectId("pg_class", oid) for oid in tables]
+    session = step.session
+    before = step.templates
+    ids = [ObjectId("pg_class", oid) for oid in tables]
     validations = await foreign_keys.restore(session, tables)
     if obstacles := await read_obstacles(session, step.topology, tables, list(before.values())):
         raise _refusal(_summary(obstacles))
@@ -119,10 +121,13 @@ async def _replace_tables(step: StepTransaction, tables: Mapping[int, Table], pr
 
 async def _replace_with_router(session: Connection, oid: int, table: Table) -> None:
     """The router takes over the sequences of serial columns, and continues those of identity columns."""
-    router, template = quote(table.schema, table.name), quote(TEMPLATES, table.name)
-    serials, identities = [], []
+    router = quote(table.schema, table.name)
+    template = quote(TEMPLATES, table.name)
+    serials = []
+    identities = []
     for use in (await read_sequence_uses(session, [oid]))[oid]:
-        sequence, alter = use.sequence, f"ALTER SEQUENCE {use.sequence.identifier}"
+        sequence = use.sequence
+        alter = f"ALTER SEQUENCE {use.sequence.identifier}"
         if use.is_identity:
             properties = await read_properties(session, ObjectId("pg_class", sequence.oid), "SEQUENCE")
             identities.append((sequence, use.column, f"{alter} AS {sequence.type}; {properties}"))
@@ -149,7 +154,8 @@ async def _replace_with_router(session: Connection, oid: int, table: Table) -> N
 
 async def _copy_rows(session: Connection, table: Template, placement: Mapping[int, str]) -> int:
     """Create the partitions, fill them, and return the number of rows. Triggers come last, as they prevent batches."""
-    template, afterwards = quote(TEMPLATES, table.name), []
+    template = quote(TEMPLATES, table.name)
+    afterwards = []
     for bucket, shard in placement.items():
         create, guard = ddl.create_partition(table.schema, table.name, bucket, len(placement), shard)
         await session.execute(f"{create} OPTIONS (batch_size '100')")

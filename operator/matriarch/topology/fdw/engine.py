@@ -69,7 +69,8 @@ def _problem(error: Exception) -> Problem:
 
 
 async def _step(members: Members, journal: Journal, coordinator: Connection) -> Outcome:
-    topology, may_change = members.topology, journal.operation in (None, REBALANCE)
+    topology = members.topology
+    may_change = journal.operation in (None, REBALANCE)
     if not await is_installed(coordinator):
         if not may_change or not topology.members[0].ready:
             return Outcome(members={}, requeue=2.0)
@@ -132,7 +133,8 @@ async def _check_shards(
     Also return the shards that have parts of a move.
     """
     with_copies = []
-    topology, login = members.topology, await shards.read_login(members, coordinator)
+    topology = members.topology
+    login = await shards.read_login(members, coordinator)
     joined = [shard for shard in topology.members if shard.name in catalog.servers]
 
     async def check(shard: Member) -> Problem | None:

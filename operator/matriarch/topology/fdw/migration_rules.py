@@ -63,7 +63,8 @@ def changes_structure(statement: Statement) -> bool:
 
 
 def _outside_parentheses(statement: Statement) -> str:
-    code, count = re.sub(r'"[^"]*"', "name", statement.code), 1
+    code = re.sub(r'"[^"]*"', "name", statement.code)
+    count = 1
     while count:
         code, count = re.subn(r"\([^()]*\)|\[[^\[\]]*\]", " ", code)
     return code

@@ -141,7 +141,8 @@ class StepTransaction:
 
     async def change_templates(self, statement: Statement, tables: Sequence[Template]) -> None:
         """Run the statement with the templates of these tables in place of their routers, and check the result."""
-        session, before = self.session, self.templates
+        session = self.session
+        before = self.templates
         for table in tables:
             await session.execute(
                 f"ALTER TABLE {table.router} SET SCHEMA {SCRATCH};"

@@ -84,7 +84,8 @@ class ReplicationError(Unavailable):
 async def start_copy(members: Members, coordinator: Connection, move: Move) -> list[str]:
     """Create the buckets on the target, subscribe to them, and return the value for `move.started`."""
     topology = members.topology
-    from_shard, to_shard = topology.member(move.source), topology.member(move.target)
+    from_shard = topology.member(move.source)
+    to_shard = topology.member(move.target)
     async with members.connect(topology.members[0], as_owner=True) as session:
         templates = await read_templates(session)
     async with members.connect(from_shard) as source, members.connect(to_shard) as target:
@@ -140,7 +141,8 @@ async def try_cutover(members: Members, coordinator: Connection, catalog: Catalo
         if conninfo != await target.fetchval("SELECT subconninfo FROM pg_subscription WHERE subname = $1", NAME):
             await target.execute(f"ALTER SUBSCRIPTION {NAME} CONNECTION {literal(conninfo)}")
         if ready < tables or not await _drain(source, target, time.monotonic() + CATCH_UP_SECONDS):
-            link, log = f"Replication from {move.source} to {move.target}", f"See the PostgreSQL log of {move.target}."
+            link = f"Replication from {move.source} to {move.target}"
+            log = f"See the PostgreSQL log of {move.target}."
             is_connected = await source.fetchval(_IS_CONNECTED, NAME)
             if errors := await replication.count_subscription_errors(target, NAME):
                 causes = await _likely_causes(members, target)

@@ -84,7 +84,8 @@ async def _can_hash_key(session: Connection, table: Template) -> bool:
 
 async def _dependency_obstacles(session: Connection, owner: str, unsharded: Mapping[int, Table]) -> AsyncIterator[str]:
     shared = await read_shared_objects(session)
-    dependencies, others = shared.dependencies, [row[0] for row in await session.fetch(_OTHER_OWNERS, owner)]
+    dependencies = shared.dependencies
+    others = [row[0] for row in await session.fetch(_OTHER_OWNERS, owner)]
     not_owned = {ObjectId("pg_class", row[0]) for row in await session.fetch(_OWNED_BY, list(unsharded), others)}
     for oid, table in unsharded.items():
         own = ObjectId("pg_class", oid)

@@ -21,7 +21,8 @@ def next_move(placement: Mapping[int, str], shards: Sequence[str], tables: int) 
     share, remainder = divmod(len(placement), len(shards))
     for rank, shard in enumerate(sorted(shards, key=lambda shard: -surplus[shard])):
         surplus[shard] -= share + (rank < remainder)
-    source, target = max(surplus, key=surplus.__getitem__), min(surplus, key=surplus.__getitem__)
+    source = max(surplus, key=surplus.__getitem__)
+    target = min(surplus, key=surplus.__getitem__)
     if surplus[source] == 0:
         return None
     count = min(surplus[source], -surplus[target], max(1, PARTITIONS_PER_MOVE // max(1, tables)))

@@ -106,7 +106,8 @@ def _create_mapping(shard: str, login: ShardLogin) -> str:
 
 async def join(members: Members, coordinator: Connection, catalog: Catalog, shard: Member) -> None:
     """Prepare an empty shard and register it. It has no buckets yet. Raises Refused if it has some."""
-    topology, login = members.topology, await read_login(members, coordinator)
+    topology = members.topology
+    login = await read_login(members, coordinator)
     async with members.connect(shard) as session:
         if await session.fetchval("SELECT count(*) FROM pg_tables WHERE schemaname ~ '^matriarch_b[0-9]+$'"):
             raise Refused(

@@ -108,7 +108,8 @@ def changes(before: SharedObjects, after: SharedObjects, tables: list[ObjectId])
 
     An object with a new definition is created again. Raises UnsupportedError if one of the sharded tables uses it.
     """
-    remaining, in_use = {**after.portable, **after.local}, reachable(tables, after.dependencies.requirements)
+    remaining = {**after.portable, **after.local}
+    in_use = reachable(tables, after.dependencies.requirements)
     kept = dict(before.portable)
     for each, old in reversed(list(before.portable.items())):
         new = remaining.get(each)
@@ -126,7 +127,9 @@ def changes(before: SharedObjects, after: SharedObjects, tables: list[ObjectId])
 def _alter(old: SharedObject, new: SharedObject) -> Iterator[str]:
     if old.name != new.name:
         yield f"ALTER {old.kind} {old.qualified} RENAME TO {quote(new.name)}"
-    known, alter, position = dict(old.labels), f"ALTER TYPE {new.qualified}", ""
+    known = dict(old.labels)
+    alter = f"ALTER TYPE {new.qualified}"
+    position = ""
     for oid, label in new.labels:
         if known.get(oid, label) != label:
             yield f"{alter} RENAME VALUE {literal(known[oid])} TO {literal(label)}"

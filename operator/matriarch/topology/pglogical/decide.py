@@ -42,7 +42,8 @@ def is_link_up(name: str, source: Writer | None, target: Writer | None) -> bool:
 
 def clock_skew(writer: Writer, reference: Writer) -> float:
     """Return the seconds by which a writer's clock is certainly ahead, or behind if negative."""
-    difference, error = writer.clock_offset - reference.clock_offset, writer.clock_error + reference.clock_error
+    difference = writer.clock_offset - reference.clock_offset
+    error = writer.clock_error + reference.clock_error
     return difference - max(-error, min(difference, error))
 
 

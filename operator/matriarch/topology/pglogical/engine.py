@@ -121,13 +121,15 @@ async def _activate(context: Context, name: str) -> None:
 
 def _report(context: Context, active: list[str], lags: Mapping[str, int], *, changed: bool) -> Outcome:
     """`active` are the writers for which the facts were read. A step may have changed the journal since."""
-    writers, operation = context.writers, context.journal.operation
+    writers = context.writers
+    operation = context.journal.operation
     stale = decide.stale_writers(active, writers)
     is_split = len(stale) == len(active)
     reference = next(iter(sorted(writers.items())), (None, None))[1]
     states = {}
     for member in context.topology.members:
-        name, facts = member.name, writers.get(member.name)
+        name = member.name
+        facts = writers.get(member.name)
         if name not in active or name not in context.active:
             states[name] = MemberState(state="Removed" if member.leaving and name not in context.active else "Joining")
         elif operation == Operation("leave", name):
@@ -182,7 +184,8 @@ _SPLIT = Problem(
 
 
 def _link(context: Context, source: str, target: str, lags: Mapping[str, int]) -> Link:
-    name, facts = link_name(source, target), context.writers.get(source)
+    name = link_name(source, target)
+    facts = context.writers.get(source)
     slot = facts.slots.get(name) if facts else None
     return Link(
         source=source,

@@ -39,7 +39,8 @@ _SHORT_WAIT = "SET LOCAL lock_timeout = '500ms'; SET LOCAL deadlock_timeout = '1
 
 async def reconcile_homes(context: Context) -> None:
     """Raises Unavailable (HomeMoveWaiting)."""
-    desired, operation = TableSettings.of(context.topology), context.journal.operation
+    desired = TableSettings.of(context.topology)
+    operation = context.journal.operation
     known = {name: facts for name, facts in context.writers.items() if name in context.active and facts.name}
     if all(facts.settings == desired and not facts.awaits_home for facts in known.values()):
         return
@@ -48,7 +49,8 @@ async def reconcile_homes(context: Context) -> None:
     try:
         if absent := [name for name in context.active if name not in known or name not in context.sessions]:
             raise Unavailable(f"Writer {absent[0]} is unavailable, and may have changes that the others lack.")
-        sessions, settings = {name: context.sessions[name] for name in context.active}, next_settings(desired, known)
+        sessions = {name: context.sessions[name] for name in context.active}
+        settings = next_settings(desired, known)
         async with _excluding_deploys(sessions):
             await apply_settings(sessions, settings)
         for name, facts in known.items():
@@ -98,7 +100,8 @@ async def apply_settings(sessions: Mapping[str, Connection], settings: TableSett
 
 async def update_triggers(session: Connection, settings: TableSettings, *, timeout: float = 3.0) -> str | None:
     """Add the triggers that the settings need, locking one table at a time. Return a table that stayed locked."""
-    busy, deadline = None, time.monotonic() + timeout
+    busy = None
+    deadline = time.monotonic() + timeout
     for *arguments, _ in await session.fetch(_TABLES, *settings.arguments):
         try:
             async with session.transaction():

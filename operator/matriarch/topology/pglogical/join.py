@@ -79,7 +79,8 @@ async def _abandon(context: Context) -> None:
 
 
 async def _copy(context: Context, name: str, state: dict[str, Any]) -> None:
-    source, session = state["source"], context.sessions[name]
+    source = state["source"]
+    session = context.sessions[name]
     link = links.copy_name(source, name)
     dsn = links.conninfo(context.topology, context.topology.member(source), for_copy=True)
     dsn += f" application_name={link}"  # for pg_dump; pglogical names its own sessions after the link
@@ -171,7 +172,8 @@ async def _fill_views(source: Connection, target: Connection) -> None:
 
 async def _record_positions(context: Context, name: str, state: dict[str, Any]) -> None:
     others = {other: context.sessions[other] for other in context.active}
-    session, source = context.sessions[name], others[state["source"]]
+    session = context.sessions[name]
+    source = others[state["source"]]
     link = links.copy_name(state["source"], name)
 
     async def catch_up() -> dict[str, int]:
@@ -195,7 +197,8 @@ async def _record_positions(context: Context, name: str, state: dict[str, Any]) 
 
 async def _link(context: Context, name: str, state: dict[str, Any]) -> None:
     context.progress = f"Writer {name} is connecting to the other writers."
-    topology, session = context.topology, context.sessions[name]
+    topology = context.topology
+    session = context.sessions[name]
     if not all(context.writers[other].has_slot(links.link_name(other, name)) for other in context.active):
         await _abandon(context)  # A writer failed over before its standby had the new slot.
         return
@@ -212,7 +215,8 @@ async def _link(context: Context, name: str, state: dict[str, Any]) -> None:
         for other in context.active:
             await writer.advance_sequences(session, await writer.read_sequences(context.sessions[other]))
     for other in context.active:
-        incoming, outgoing = links.link_name(other, name), links.link_name(name, other)
+        incoming = links.link_name(other, name)
+        outgoing = links.link_name(name, other)
         await links.create_slot(session, outgoing)
         await links.subscribe(context.sessions[other], outgoing, links.conninfo(topology, topology.member(name)), 0)
         dsn = links.conninfo(topology, topology.member(other))

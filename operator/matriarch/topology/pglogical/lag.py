@@ -38,8 +38,10 @@ async def measure_lag(context: Context) -> dict[str, int]:
 
 
 async def _measure(context: Context, source: str, name: str) -> float:
-    session, member = context.sessions[source], context.topology.member(source)
-    key, started = (member.host, member.port, name), time.monotonic()
+    session = context.sessions[source]
+    member = context.topology.member(source)
+    key = (member.host, member.port, name)
+    started = time.monotonic()
     confirmed, flushed = await session.fetchrow(_POSITIONS, name) or (0, 0)
     samples = [(at, position) for at, position in _unconfirmed.pop(key, ()) if (confirmed or 0) < position <= flushed]
     if confirmed is None or confirmed >= flushed:

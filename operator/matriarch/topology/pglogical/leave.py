@@ -49,7 +49,8 @@ async def _hand_over(context: Context, name: str, remaining: list[str]) -> None:
     async with stop_writes({name: session}):
         await session.execute("UPDATE matriarch.writer SET state = 'leaving' WHERE state <> 'leaving'")
         await writer.disconnect_clients(session)
-    position, deadline = await links.commit_marker(session), time.monotonic() + _DRAIN
+    position = await links.commit_marker(session)
+    deadline = time.monotonic() + _DRAIN
     used = await writer.read_sequences(session)
     for other in remaining:
         await await_link(session, links.link_name(name, other), position, deadline)

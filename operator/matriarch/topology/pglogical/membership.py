@@ -16,7 +16,8 @@ PATIENCE = 300.0  # seconds without progress
 
 
 async def change_members(context: Context) -> None:
-    journal, operation = context.journal, context.journal.operation
+    journal = context.journal
+    operation = context.journal.operation
     if operation is None:
         await _start_next(context)
     elif operation.type in ("join", "leave"):
@@ -35,7 +36,8 @@ async def change_members(context: Context) -> None:
 
 
 async def _start_next(context: Context) -> None:
-    journal, responding = context.journal, {name: context.writers[name] for name in context.sessions}
+    journal = context.journal
+    responding = {name: context.writers[name] for name in context.sessions}
     operation = decide.next_operation(context.topology, context.active, responding)
     if operation is None:
         if {member.name for member in context.topology.members if not member.leaving} == set(context.active):

@@ -14,7 +14,8 @@ SET LOCAL pg_stat_statements.track_utility = off
 
 async def copy_settings(source: Connection, target: Connection) -> None:
     """Copy ALTER DATABASE ... SET and ALTER ROLE ... SET, such as the application's search path."""
-    database, roles = await source.fetchval("SELECT current_database()"), await read_roles(target, passwords=False)
+    database = await source.fetchval("SELECT current_database()")
+    roles = await read_roles(target, passwords=False)
     settings = [
         each
         for each in await read_stored_settings(source, ["", database])

@@ -22,14 +22,16 @@ async def maintain_slots(context: Context, name: str) -> None:
     await context.sessions[name].execute(_HASTEN_SLOT_COPIES)
     for target in context.writers.keys() & context.active:
         link = links.link_name(name, target)
-        slot, subscription = context.writers[name].slots.get(link), context.writers[target].subscriptions.get(link)
+        slot = context.writers[name].slots.get(link)
+        subscription = context.writers[target].subscriptions.get(link)
         if slot and subscription and subscription.worker_age is None and (slot.sender_age or 0) > _CONNECTING:
             await links.end_sender(context.sessions[name], link)
 
 
 async def restart_links(context: Context, name: str) -> None:
     """Reconnect the incoming links that are down, and whose sources respond."""
-    session, facts = context.sessions[name], context.writers[name]
+    session = context.sessions[name]
+    facts = context.writers[name]
     await links.ensure_password(session, context.members)
     for source in context.writers.keys() & context.active:
         link = links.link_name(source, name)
@@ -44,7 +46,9 @@ async def restart_links(context: Context, name: str) -> None:
 
 async def drop_unused_links(context: Context, name: str) -> None:
     """Drop the links of writers that have left or failed to join. Their slots would retain WAL."""
-    session, facts, operation = context.sessions[name], context.writers[name], context.journal.operation
+    session = context.sessions[name]
+    facts = context.writers[name]
+    operation = context.journal.operation
     used = {links.link_name(a, b) for a in context.active for b in context.active}
     if "join" in context.journal.data and operation is not None:
         joiner = operation.subject
@@ -58,7 +62,8 @@ async def drop_unused_links(context: Context, name: str) -> None:
 
 
 async def update_schema(context: Context, name: str) -> None:
-    session, facts = context.sessions[name], context.writers[name]
+    session = context.sessions[name]
+    facts = context.writers[name]
     if facts.migrating:
         return
     versions = {context.writers[other].version if other in context.writers else None for other in context.active}

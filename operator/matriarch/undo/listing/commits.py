@@ -42,7 +42,8 @@ class OpenTransactions:
 
     def __init__(self, file: Path) -> None:
         self._counts: dict[int, RowCounts] = {}
-        self._spilled, self._file = 0, apsw.Connection(str(file))
+        self._spilled = 0
+        self._file = apsw.Connection(str(file))
         self._file.pragma("journal_mode", "off")
         self._file.execute("BEGIN; CREATE TABLE counts (xid, db, file, kind, n); CREATE INDEX by_xid ON counts (xid)")
 
@@ -51,7 +52,8 @@ class OpenTransactions:
             if len(self._counts) >= OPEN_IN_MEMORY:
                 rows = [(xid, *key, n) for xid, counts in self._counts.items() for key, n in counts.items()]
                 self._file.executemany("INSERT INTO counts VALUES (?, ?, ?, ?, ?)", rows)
-                self._spilled, self._counts = self._spilled + len(rows), {}
+                self._spilled = self._spilled + len(rows)
+                self._counts = {}
             self._counts[change.xid] = Counter()
         count = int(change.fields["rows"]) if change.kind == "copy" else 1
         self._counts[change.xid][*change.relation, change.kind] += count
@@ -84,9 +86,12 @@ class CommitReader:
 
     def read_list(self, newest: int) -> TransactionList:
         """`newest` is the live server's last segment. Raises Refused for a gap in the archive."""
-        wal, request, warnings = self.wal, self.request, []
+        wal = self.wal
+        request = self.request
+        warnings = []
         start, is_cut = wal.start_before(request.since)
-        oldest, missing = wal.oldest_connected(start // SEGMENT_SIZE), wal.first_missing(start // SEGMENT_SIZE)
+        oldest = wal.oldest_connected(start // SEGMENT_SIZE)
+        missing = wal.first_missing(start // SEGMENT_SIZE)
         if is_cut:
             warnings.append(
                 f"The archive lacks {wal.name(oldest - 1)}: transactions up to that segment are not listed."
@@ -111,9 +116,13 @@ class CommitReader:
         return replace(found, warnings=tuple(warnings))
 
     def _read(self, start: int) -> Iterator[ListedTransaction]:
-        wal, request, open_ddl = self.wal, self.request, OpenDdl(logs_truncate=self.wal.live.logs_truncate)
+        wal = self.wal
+        request = self.request
+        open_ddl = OpenDdl(logs_truncate=self.wal.live.logs_truncate)
         type_files = {b"%d" % file for names in self.names.values() for file in names.type_files}
-        complete_from, database_update, self.unnamed = None, None, []
+        complete_from = None
+        database_update = None
+        self.unnamed = []
         with closing(OpenTransactions(self.folder / "open-transactions")) as running:
             for record in wal.read_until(start, request.until, rows=True):
                 if isinstance(record, RowChange):
@@ -127,7 +136,8 @@ class CommitReader:
                 elif isinstance(record, XidHorizon):
                     complete_from = complete_from or wal.full_xid(record.next_xid)
                 else:
-                    counts, ddl = running.pop(chain((record.xid,), record.subtransactions)), open_ddl.pop(record)
+                    counts = running.pop(chain((record.xid,), record.subtransactions))
+                    ddl = open_ddl.pop(record)
                     if request.until and record.time > request.until:
                         self._is_past_end = True
                     elif record.is_commit and record.time >= request.since:
@@ -142,10 +152,12 @@ class CommitReader:
     ) -> Iterator[ListedTransaction]:
         """Yield the commit, unless it changed no table or the request leaves it out."""
         oid = max(end.dropped_databases or [key[0] for key in counts], default=0)
-        database, names = self.wal.live.databases.get(oid, f"OID {oid}"), self.names[oid]
+        database = self.wal.live.databases.get(oid, f"OID {oid}")
+        names = self.names[oid]
         if self.request.database not in (None, database):
             return
-        tables, removals = _by_table(names, counts), [Removal(kind="dropped", table="") for _ in end.dropped_databases]
+        tables = _by_table(names, counts)
+        removals = [Removal(kind="dropped", table="") for _ in end.dropped_databases]
         if ddl and ddl.database == oid:
             removals += names.removals(commit := DdlCommit(end, ddl))
             if names.lacks_names(commit):

@@ -26,7 +26,8 @@ _Parents = Mapping[str, Mapping[str, set[str]]]  # the referenced tables, by dat
 
 class _Largest:
     def __init__(self, limit: int) -> None:
-        self.seen, self._limit = 0, limit
+        self.seen = 0
+        self._limit = limit
         self._heap: list[tuple[int, int, ListedTransaction]] = []
 
     def add(self, entry: ListedTransaction) -> None:
@@ -71,7 +72,9 @@ class _Run:
 
 def rank(commits: Iterable[ListedTransaction], limit: int, parents: _Parents) -> TransactionList:
     """Return all removals, and up to `limit` other commits and as many runs, the largest first."""
-    everything, single, runs = _Largest(limit), _Largest(limit), _Largest(limit)
+    everything = _Largest(limit)
+    single = _Largest(limit)
+    runs = _Largest(limit)
     removing: list[ListedTransaction] = []
     removing_runs: list[ListedTransaction] = []
     open_runs: dict[Hashable, _Run] = {}
@@ -89,7 +92,8 @@ def rank(commits: Iterable[ListedTransaction], limit: int, parents: _Parents) ->
 
     for commit in commits:
         shape = frozenset((table.table, verb) for table in commit.tables for verb in table.counts)
-        keys, ended_by = _run_keys(commit, shape, parents), datetime.fromisoformat(commit.committed) - RUN_GAP
+        keys = _run_keys(commit, shape, parents)
+        ended_by = datetime.fromisoformat(commit.committed) - RUN_GAP
         for key in keys:
             if (old := open_runs.get(key)) and datetime.fromisoformat(old.until) < ended_by:
                 close(old)
@@ -132,7 +136,8 @@ def _join_loops(runs: list[ListedTransaction]) -> list[ListedTransaction]:
     """Join the runs of a loop that commits several times for each item, such as an update and then a delete."""
     loops: dict[tuple[str, int], list[_Run]] = defaultdict(list)
     for run in sorted(runs, key=lambda each: parse_lsn(each.lsn)):
-        same_length, tables = loops[run.database, run.commits], {table.table for table in run.tables}
+        same_length = loops[run.database, run.commits]
+        tables = {table.table for table in run.tables}
         loop = next((each for each in same_length if run.committed < each.until and tables & each.rows.keys()), None)
         if loop is None:
             same_length.append(loop := _Run(run, run.committed))

@@ -53,7 +53,8 @@ async def find_conflicts(
             for index in leaf.indexes:
                 await check(leaf.relation, _taken_values(table, leaf.relation, index))
     for key in keys:
-        child, parent = by_root.get(key.child.root), by_root.get(key.parent.root)
+        child = by_root.get(key.child.root)
+        parent = by_root.get(key.parent.root)
         own_parent = parent and await share_plan(session, parent, key.parent_columns, key.parent)
         if child:
             child_keys = await share_plan(session, child, key.child_columns, key.parent)
@@ -154,10 +155,13 @@ def _refers(key: ForeignKey, parent: str, child: str) -> str:
 
 
 def _missing_parents(key: ForeignKey, child: LiveTable, parent: LiveTable | None, *, lock: bool) -> str:
-    removed_by, joins, condition = "NULL", "", "found.at IS NULL"
+    removed_by = "NULL"
+    joins = ""
+    condition = "found.at IS NULL"
     if parent:
         # A child waits for its own parent, even if another row has taken that parent's key.
-        removed_by, condition = "own.id", f"{condition} OR own.is_planned OR leaving.id IS NOT NULL"
+        removed_by = "own.id"
+        condition = f"{condition} OR own.is_planned OR leaving.id IS NOT NULL"
         joins = f"""
             LEFT JOIN (SELECT id, target, true AS is_planned FROM {_gaining(parent, key.parent, key.parent_columns)} p
                        UNION ALL
@@ -184,9 +188,11 @@ def _vanishing_parents(key: ForeignKey, parent: LiveTable, *, lock: bool) -> str
 
 
 def _remaining_children(key: ForeignKey, child: LiveTable | None, parent: LiveTable) -> str:
-    removed_by, join = "NULL::bigint", ""
+    removed_by = "NULL::bigint"
+    join = ""
     if child:
-        removed_by, leaving = "c.id", _losing(child, key.child, key.child_columns)
+        removed_by = "c.id"
+        leaving = _losing(child, key.child, key.child_columns)
         join = f"LEFT JOIN {leaving} c ON (c.live_rel, c.at) = (found.rel, found.at)"
     # Without OFFSET, PostgreSQL turns the look-ups into a single scan of the child table.
     return f"""

@@ -67,7 +67,8 @@ def identical(left: Iterable[str], right: Iterable[str]) -> str:
 
     Equal bytes are the fast path. The text decides, because a value can have several binary forms.
     """
-    a, b = f"ROW({', '.join(left)})", f"ROW({', '.join(right)})"
+    a = f"ROW({', '.join(left)})"
+    b = f"ROW({', '.join(right)})"
     return f"(record_image_eq({a}, {b}) OR {a}::text = {b}::text)"
 
 
@@ -83,7 +84,8 @@ async def load_difference(session: Session, table: TableDifference) -> None:
 
 async def open_table(session: Session, table: TableDifference, lock_mode: str) -> LiveTable:
     """Lock the table against schema changes. Raises Refused (CannotUndo) if its old rows no longer fit."""
-    relations, leaves = [], []
+    relations = []
+    leaves = []
     for leaf in table.leaves:
         relation = await catalog.read_relation(session, leaf.relation.oid, leaf.relation.name)
         await session.execute(f"LOCK ONLY {relation.name} IN {lock_mode} MODE")
@@ -109,7 +111,8 @@ async def open_table(session: Session, table: TableDifference, lock_mode: str) -
             f"The schema of {root.name} has changed since the transaction. Check {', '.join(changed)}. "
             "A span (--all) accepts dropped columns, and converted ones that --column names."
         )
-    shape, names = None, [live_names[column.number] for column in table.columns]
+    shape = None
+    names = [live_names[column.number] for column in table.columns]
     if table.span:
         shape = RowShape(root, columns, {"old": table.span.old, "new": table.span.new}, table.span.reverted)
     elif len(columns) > len(names):
@@ -119,7 +122,8 @@ async def open_table(session: Session, table: TableDifference, lock_mode: str) -
 
 def changed_columns(then: list[Column], now: list[Column], *, is_rewritten: bool) -> list[str]:
     """Name the columns that were dropped, converted, or replaced by another column of their name."""
-    by_number, by_name = {column.number: column for column in now}, {column.name: column for column in now}
+    by_number = {column.number: column for column in now}
+    by_name = {column.name: column for column in now}
     return [
         old.name
         for old in then
@@ -131,7 +135,8 @@ def changed_columns(then: list[Column], now: list[Column], *, is_rewritten: bool
 
 
 async def fill_plan(session: Session, table: LiveTable, *, lock: bool) -> None:
-    row, owners = table.root.name, ", ".join({leaf.relation.owner for leaf in table.leaves})
+    row = table.root.name
+    owners = ", ".join({leaf.relation.owner for leaf in table.leaves})
     await session.execute(f"""
         CREATE TABLE {table.plan} (id bigint, old_rel oid, new_rel oid, live_rel oid, at tid, action text,
             reverts int[], edited int[], target {row}, live {row}, old {row}, new {row}, new_at tid) ON COMMIT DROP;
@@ -155,7 +160,8 @@ async def share_plan(session: Session, table: LiveTable, columns: list[str], rea
     """
     if any(leaf.relation.owner == reader.owner for leaf in table.leaves):
         return table
-    view, columns = f"pg_temp.undo_keys_{uuid.uuid4().hex}", list(dict.fromkeys(columns))
+    view = f"pg_temp.undo_keys_{uuid.uuid4().hex}"
+    columns = list(dict.fromkeys(columns))
     rows = [f"ROW({', '.join(fields(f'(p.{v})', columns))})::{view}_type AS {v}" for v in ("target", "live", "old")]
     await session.execute(f"""
         CREATE VIEW {view}_type AS SELECT {", ".join(fields("(p.target)", columns))} FROM {table.plan} p;
@@ -180,7 +186,10 @@ def _changes(table: LiveTable, leaf: LiveLeaf, kind: str) -> str:
 def _with_live_rows(table: LiveTable, leaf: LiveLeaf, kind: str, locking: str) -> str:
     """Return a FROM list with the changes `c`, and the live rows `l` that have their key."""
     assert leaf.key is not None
-    key, version, old, new = leaf.key.expressions, "(r.old)" if kind == "deleted" else "(r.new)", "r.old", "r.new"
+    key = leaf.key.expressions
+    version = "(r.old)" if kind == "deleted" else "(r.new)"
+    old = "r.old"
+    new = "r.new"
     if table.shape and kind == "updated":
         old, new = table.shape.updated(leaf.initial)
     elif table.shape and kind == "inserted":

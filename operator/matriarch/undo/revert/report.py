@@ -39,7 +39,8 @@ async def add_counts(session: Session, table: LiveTable, result: UndoResult) -> 
 
 
 async def _warnings(session: Session, table: LiveTable) -> list[str]:
-    name, warnings = table.root.name, []
+    name = table.root.name
+    warnings = []
     if any(leaf.is_rewritten for leaf in table.leaves):
         warnings.append(
             f"{name} has been rewritten or truncated since. A later edit of any column makes a row a conflict, and "
@@ -58,7 +59,8 @@ async def _warnings(session: Session, table: LiveTable) -> list[str]:
 async def warn_of_new_rows(session: Session, table: LiveTable) -> list[str]:
     """The application may have reacted to an empty table, for example with a second account for a user."""
     query = f"SELECT count(*) FROM {table.plan} WHERE action = 'delete' OR action IS NULL AND new_rel IS NULL"
-    planned, rows = await session.fetchval(query), 0
+    planned = await session.fetchval(query)
+    rows = 0
     for leaf in table.leaves:
         rows += await run_as_owner(session, leaf.relation, f"SELECT FROM {leaf.relation.scan} LIMIT {planned + 1}")
     warning = (
@@ -89,7 +91,8 @@ async def _samples(session: Session, table: LiveTable, condition: str, limit: in
     rows = await session.fetch(f"""
         SELECT {texts("old")}, {texts("new")}, {texts("live")}, reverts || edited, kind, subject
         FROM {table.plan} LEFT JOIN undo_conflicts USING (id) WHERE {condition} LIMIT {limit:d}""")
-    samples, names = [], table.names
+    samples = []
+    names = table.names
     for old, new, live, changed, kind, subject in rows:
         shown = sorted(position - 1 for position in changed) if old and new else range(len(names))
         before, after, now = ({names[n]: row[n] for n in shown} if row else None for row in (old, new, live))

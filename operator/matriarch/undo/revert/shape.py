@@ -45,7 +45,8 @@ class RowShape:
     def _new(self, name: str, initial: Mapping[str, InitialValue], *, notices_edit: bool) -> str:
         if name in self.fields["new"]:
             return f"(r.new).{name}"
-        live, first = f"(l.live).{name}", initial[name]
+        live = f"(l.live).{name}"
+        first = initial[name]
         if not notices_edit:
             return live
         # The transaction that added the column may have filled it, for example with a volatile default.

@@ -61,7 +61,8 @@ async def revert(
 
     `name` identifies the undo in its marker, its restore point and the audit trail.
     """
-    is_span, lock = isinstance(request.mistake, Span), request.apply
+    is_span = isinstance(request.mistake, Span)
+    lock = request.apply
     tracker.step("Comparing", tables_total=len(difference))
     if request.apply:
         await session.execute("SELECT pg_advisory_lock($1)", _UNDO_LOCK)
@@ -69,7 +70,9 @@ async def revert(
         return replace(result, outcome="AlreadyUndone"), ()
     for changed in difference:
         await load_difference(session, changed)
-    has_later_wal, missing_wal, exclusive = False, "", set[int]()
+    has_later_wal = False
+    missing_wal = ""
+    exclusive = set[int]()
     while True:  # Reading the WAL and locking a table must not begin while rows are locked.
         tracker.step("Comparing", tables_total=len(difference))
         tables, keys, overrides = await _begin(session, difference, exclusive, lock=lock)
@@ -79,7 +82,8 @@ async def revert(
         written_again = [table for table in tables if await identity.has_later_writes(session, table)]
         if written_again and not has_later_wal:
             await session.execute("ROLLBACK")
-            missing_wal, has_later_wal = await load_later_writes(), True
+            missing_wal = await load_later_writes()
+            has_later_wal = True
             continue
         tracker.step("Checking")
         for table in written_again:
@@ -91,7 +95,8 @@ async def revert(
             break
         await session.execute("ROLLBACK")
         exclusive.update(replaced)
-    warnings, writes = [], request.apply and not is_stopped
+    warnings = []
+    writes = request.apply and not is_stopped
     if missing_wal:
         warnings.append(f"The archive lacks {missing_wal}, so a later edit of any column makes a row a conflict.")
     if replaced:
@@ -128,7 +133,8 @@ async def revert(
 
 def _parents_first(tables: Sequence[LiveTable], keys: Sequence[ForeignKey]) -> list[LiveTable]:
     """Order the writes for logical subscribers. A cycle can start anywhere, because foreign keys are suspended."""
-    pending, ordered = {table.root.oid: table for table in tables}, []
+    pending = {table.root.oid: table for table in tables}
+    ordered = []
     while pending:
         waiting = {key.child.root for key in keys if key.child.root != key.parent.root and key.parent.root in pending}
         ordered.append(pending.pop(min(pending, key=waiting.__contains__)))
@@ -151,7 +157,8 @@ async def _begin(
     await session.execute(adopt_sql({**await read_row_settings(session), **TEXT_OUTPUT, "search_path": SEARCH_PATH}))
     mode = "ROW EXCLUSIVE" if lock else "ACCESS SHARE"
     tables = [await open_table(session, t, "EXCLUSIVE" if t.root.oid in exclusive else mode) for t in difference]
-    keys, overrides = await read_foreign_keys(session, _leaves(tables)), CatalogOverrides(session)
+    keys = await read_foreign_keys(session, _leaves(tables))
+    overrides = CatalogOverrides(session)
     related = {end.oid: end.name for key in keys for end in (key.child, key.parent)}
     for name in related.values():  # ALTER TABLE must not change what is about to be overridden.
         await session.execute(f"LOCK ONLY {name} IN ACCESS SHARE MODE")

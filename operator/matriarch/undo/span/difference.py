@@ -71,7 +71,8 @@ async def write_span_difference(
     delete_inserted: bool,
 ) -> tuple[list[TableDifference], list[str]]:
     """Return the tables with rows to revert, and warnings about what stays. Raises Refused."""
-    first, folder = min(span.locked_at.values(), default=span.first.position), span.writes.parent
+    first = min(span.locked_at.values(), default=span.first.position)
+    folder = span.writes.parent
     async with paused_standby(source, wal, first, span.last.lsn, omitted) as standby:
         if not (exported := await export_tables(standby, span, tables, folder)):
             message = "The named tables did not exist when the span began. Take --since from the list."
@@ -105,8 +106,11 @@ class _Comparison:
     """How one table's columns and partitions correspond before the span, after it, and now. Pure."""
 
     def __init__(self, table: NamedTable, before: ExportedTable, after: TableState, truncated: set[int]) -> None:
-        self.table, self.before, self.after = table, before, after
-        then, live = before.state, table.live
+        self.table = table
+        self.before = before
+        self.after = after
+        then = before.state
+        live = table.live
         self.old = then.match_columns(live)
         surviving = {column.number for column in (after if after.root.oid == then.root.oid else then).columns}
         self.refilled = {now.name for now, old in self.old.items() if old.number not in surviving}
@@ -122,7 +126,8 @@ class _Comparison:
 
     def check(self, *, delete_inserted: bool) -> None:
         """Raise Refused if the old values cannot be put back faithfully."""
-        live, named = self.table.live, self.table.named_columns
+        live = self.table.live
+        named = self.table.named_columns
         if not self.old:
             raise cannot_undo(f"{live.root.name} has none of the columns that it had before the span.")
         is_followed = not self.rewritten and all(
@@ -182,7 +187,9 @@ class _Writer:
 
     async def add(self, how: _Comparison) -> None:
         how.check(delete_inserted=self.delete_inserted)
-        session, live, named = self.session, how.table.live, how.table.named_columns
+        session = self.session
+        live = how.table.live
+        named = how.table.named_columns
         old, new = (", ".join(_names(columns, " text")) for columns in (how.old, how.new))
         await session.execute(_TABLES.format(old=old, new=new))
         await self._load_before(how)
@@ -237,7 +244,8 @@ class _Writer:
         return [WrittenLeaf(relation, how.key, *files[relation.oid]) for relation in how.table.partitions]
 
     async def _report_what_stays(self, how: _Comparison) -> None:
-        name, named = how.table.live.root.name, how.table.named_columns
+        name = how.table.live.root.name
+        named = how.table.named_columns
         self.missing_columns += [f"{name}.{column}" for column in how.missing]
         others = {column.number: column.name for column in how.shared if column.name not in named}
         if kept := [f"{others[n]} ({rows})" for n, rows in await self.session.fetch(_CHANGED_COLUMNS) if n in others]:

@@ -36,15 +36,19 @@ def find_span(
 ) -> SpanFootprint:
     """Both times are inclusive. `newest` is the live server's last segment. Raises Refused."""
     first = last = None
-    committed, aborted, is_complete = set[int](), set[int](), False
+    committed = set[int]()
+    aborted = set[int]()
+    is_complete = False
     pending: list[TransactionEnd] = []  # They belong to the span if another of its commits follows in the WAL.
     start, is_cut = wal.start_before(since)
     for end in wal.read_until(start, until):
         if not isinstance(end, TransactionEnd):
             continue
-        is_cut, is_complete = is_cut and end.time >= since, is_complete or end.time > until
+        is_cut = is_cut and end.time >= since
+        is_complete = is_complete or end.time > until
         if end.is_commit and since <= end.time <= until:
-            first, last = first or end, end
+            first = first or end
+            last = end
             for each in (*pending, end):
                 (committed if each.is_commit else aborted).update((each.xid, *each.subtransactions))
             pending.clear()
@@ -64,7 +68,8 @@ def find_span(
 
 
 def _read_writes(wal: ArchivedWal, span: SpanFootprint, committed: set[int], ended: set[int]) -> None:
-    start, end = horizon_of(wal, min(map(wal.full_xid, ended))).lsn, span.last.lsn // SEGMENT_SIZE + 1
+    start = horizon_of(wal, min(map(wal.full_xid, ended))).lsn
+    end = span.last.lsn // SEGMENT_SIZE + 1
     if (missing := wal.first_missing(start // SEGMENT_SIZE)) < end:
         message = f"The archive lacks {wal.name(missing)}, in which a transaction of the span may have begun."
         raise Refused(f"{message} {MAY_STILL_ARRIVE}", reason=Reason.WAL_MISSING)
@@ -95,7 +100,8 @@ def _add_change(span: SpanFootprint, change: RowChange, number: int, moving: dic
     if change.kind == "move":  # The transaction's next insert, apart from TOAST values, is the row's new version.
         moving[change.xid] = change
     elif change.kind == "insert" and not change.is_toast and (moved := moving.pop(change.xid, None)):
-        old, new = moved.fields.group("file", "block", "item"), change.fields.group("block", "item", "file")
+        old = moved.fields.group("file", "block", "item")
+        new = change.fields.group("block", "item", "file")
         return b"%b\tupdate\t%b\t(%b,%b)\t(%b,%b)\t%b\n" % (b"%d" % number, *old, *new)
     elif change.kind in ("update", "delete"):
         if change.kind == "delete":

@@ -65,7 +65,8 @@ _PARTITION_KEY = """
 
 
 async def read_state(session: Session, oid: int) -> TableState:
-    root, indexes = await catalog.read_relation(session, oid), await catalog.read_unique_indexes(session, oid)
+    root = await catalog.read_relation(session, oid)
+    indexes = await catalog.read_unique_indexes(session, oid)
     leaves = await read_tables_by_oid(session, root.leaves)
     if any(leaf.unlogged or leaf.kind == "f" for leaf in leaves.values()):
         raise Refused(f"{root.name} is unlogged or foreign, so the WAL lacks its rows.", reason=Reason.CANNOT_UNDO)
@@ -76,7 +77,9 @@ async def read_state(session: Session, oid: int) -> TableState:
 async def select_tables(session: Session, typed: Sequence[str], columns: Sequence[str]) -> list[NamedTable]:
     """Raises Refused, before anything is restored, for a name that does not exist or a table that cannot be undone."""
     found = await read_tables(session, f"c.relkind IN ('r', 'p') AND {USER_SCHEMA}")
-    known, selected, unmatched = {TableName(table.schema, table.name): table for table in found}, [], set(columns)
+    known = {TableName(table.schema, table.name): table for table in found}
+    selected = []
+    unmatched = set(columns)
     place = f"The database {await session.fetchval('SELECT current_database()')}"
     advice = "If it was dropped, create it again first. --database selects another database."
     for name in resolve_tables(typed, known, place=place, advice=advice):
@@ -103,7 +106,8 @@ async def select_tables(session: Session, typed: Sequence[str], columns: Sequenc
 
 async def warn_of_related_tables(session: Session, tables: Sequence[NamedTable], span: SpanFootprint) -> list[str]:
     """Point out tables that were not named, although the mistake may have cascaded to or from them."""
-    named, related = [table.live.root.oid for table in tables], set()
+    named = [table.live.root.oid for table in tables]
+    related = set()
 
     async def lost_rows(table: Table) -> bool:
         parts = await read_trees(session, [table.oid])

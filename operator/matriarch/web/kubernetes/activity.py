@@ -24,7 +24,8 @@ async def list_activity(kube: Kube, monitors: MonitorReader, cluster: Object, *,
     """An instance that cannot be read is listed as skipped. Raises MatriarchError if none can."""
     if cluster["spec"].get("engine") == "sqlite":
         raise sqlite_has_no_activity()
-    namespace, own_name = cluster["metadata"]["namespace"], cluster["metadata"]["name"]
+    namespace = cluster["metadata"]["namespace"]
+    own_name = cluster["metadata"]["name"]
 
     async def read_member(name: str) -> _Results:
         try:
@@ -44,7 +45,8 @@ async def list_activity(kube: Kube, monitors: MonitorReader, cluster: Object, *,
 
 async def cancel(kube: Kube, monitors: MonitorReader, cluster: Object, statement_id: str) -> Cancellation:
     """The first check only gives a viewer a clear error. The API server decides when the request is written."""
-    namespace, name = cluster["metadata"]["namespace"], owner_of(cluster, clusters.leader(cluster))
+    namespace = cluster["metadata"]["namespace"]
+    name = owner_of(cluster, clusters.leader(cluster))
     if not await lookup.is_allowed(kube, "patch", "DatabaseCluster", namespace, name):
         message = f"Cancelling needs the permission to `patch` the DatabaseCluster {name} in the namespace {namespace}."
         raise Refused(message, reason="Forbidden")

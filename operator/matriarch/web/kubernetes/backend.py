@@ -228,7 +228,8 @@ class KubernetesBackend:
         """Read from a monitor, with query text only if the caller may see it."""
         async with self._client() as kube:
             cluster = await lookup.get_current_cluster(kube, *await self._resolve(kube, selection))
-            owner, access = cluster, None
+            owner = cluster
+            access = None
             with suppress(Forbidden):
                 owner = await lookup.get_owner(kube, cluster, next(iter(clusters.monitored_instances(cluster)), None))
                 access = await query_text_access(kube, owner)

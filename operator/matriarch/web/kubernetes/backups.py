@@ -40,7 +40,8 @@ async def create(kube: Kube, request: ResourceRequest, namespace: str, cluster: 
 
 
 async def _restore_spec(kube: Kube, request: ResourceRequest, namespace: str, cluster: str) -> Object:
-    target, backup_id = request.given.get("target"), request.given["backupId"]
+    target = request.given.get("target")
+    backup_id = request.given["backupId"]
     if target is None:
         await get_resource(kube, "DatabaseCluster", namespace, cluster)
     elif await kube.get("DatabaseCluster", namespace, target) is not None:

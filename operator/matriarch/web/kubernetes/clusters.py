@@ -25,7 +25,8 @@ def monitored_instances(cluster: Object) -> list[str]:
 
     That is the primary alone while it is reachable. Otherwise any instance will do: each has the history of all.
     """
-    primary, delayed = leader(cluster), instances_in(cluster, "delayed")
+    primary = leader(cluster)
+    delayed = instances_in(cluster, "delayed")
     found = [node for node in nodes(cluster) if node["state"] != "hibernated"]
     if primary and not any(node["name"] == primary and node["state"] == "unreachable" for node in found):
         return [primary]
@@ -69,7 +70,9 @@ def _is_problem(condition: Mapping[str, Any]) -> bool:
 
 
 def summary(cluster: Object) -> models.ClusterSummary:
-    metadata, spec, status = cluster["metadata"], cluster["spec"], status_of(cluster)
+    metadata = cluster["metadata"]
+    spec = cluster["spec"]
+    status = status_of(cluster)
     found = conditions(cluster)
     state, message = health.assess(found)
     backups = next((each["status"] for each in found if each["type"] == "BackupHealthy"), "Unknown")
@@ -94,7 +97,8 @@ def summary(cluster: Object) -> models.ClusterSummary:
 
 def nodes(cluster: Object) -> list[models.Node]:
     """Return the instances by name. Without a primary they have no `nodeId`, because the numbers may change."""
-    status, primary = status_of(cluster), leader(cluster)
+    status = status_of(cluster)
+    primary = leader(cluster)
     instances = sorted(status.get("instanceStatuses") or (), key=lambda each: each["name"])
     replicas = [each["name"] for each in instances if each["name"] != primary]
     ids = {primary: "master-1"} | {name: f"slave-{n}" for n, name in enumerate(replicas, 1)} if primary else {}

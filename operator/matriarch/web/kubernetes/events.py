@@ -38,7 +38,8 @@ async def list_events(kube: Kube, namespace: str, cluster: str, limit: int) -> m
 
 
 def _summarize(event: Object) -> models.Event:
-    subject, series = event["involvedObject"], event.get("series") or {}
+    subject = event["involvedObject"]
+    series = event.get("series") or {}
     return {
         "time": series.get("lastObservedTime") or event.get("lastTimestamp") or event["metadata"]["creationTimestamp"],
         "type": event.get("type") or "Normal",

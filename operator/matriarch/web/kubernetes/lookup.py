@@ -36,7 +36,8 @@ async def get_current_cluster(kube: Kube, namespace: str, name: str) -> Object:
 
 async def get_owner(kube: Kube, cluster: Object, instance: str | None) -> Object:
     """Return the member that has this instance, or else the cluster itself."""
-    name, metadata = owner_of(cluster, instance), cluster["metadata"]
+    name = owner_of(cluster, instance)
+    metadata = cluster["metadata"]
     if name == metadata["name"]:
         return cluster
     return await get_resource(kube, "DatabaseCluster", metadata["namespace"], name)

@@ -49,7 +49,8 @@ async def query_text_access(kube: Kube, cluster: Object) -> QueryTextAccess | No
         secret = await kube.get("Secret", metadata["namespace"], names.insights_secret(metadata["name"]))
     except Forbidden:
         return None
-    token, ca = pki.text(secret, TOKEN_KEY), pki.text(secret, "ca.crt")
+    token = pki.text(secret, TOKEN_KEY)
+    ca = pki.text(secret, "ca.crt")
     return QueryTextAccess(token, ca) if token and ca else None
 
 
@@ -140,7 +141,8 @@ class Monitors:
     async def _get(
         self, cluster: Object, instance: str, host: str, path: str, access: QueryTextAccess | None
     ) -> tuple[int, bytes]:
-        url, options = f"http://{host}:{self.metrics_port}{path}", dict[str, Any]()
+        url = f"http://{host}:{self.metrics_port}{path}"
+        options = dict[str, Any]()
         if access is not None:
             metadata = cluster["metadata"]
             context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)

@@ -126,10 +126,12 @@ def describe(cluster: Object, request: NodeRequest) -> models.Operation:
         state = _STATES.get(result.get("state") or "", "Failed")
         message = result.get("message") or f"{request.instance} is taking over."
     elif handled != value and _annotation(cluster, request.action) == value:
-        state, message = "Pending", "The operator has not picked up the request yet."
+        state = "Pending"
+        message = "The operator has not picked up the request yet."
     else:
         raise Refused(f"Operation {request.id} is unknown, or a later one has replaced it.", reason="NotFound")
-    name, namespace = cluster["metadata"]["name"], cluster["metadata"]["namespace"]
+    name = cluster["metadata"]["name"]
+    namespace = cluster["metadata"]["namespace"]
     return {
         "id": request.id,
         "action": request.action,

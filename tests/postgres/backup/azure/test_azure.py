@@ -197,9 +197,11 @@ class TokenService(http.server.BaseHTTPRequestHandler):
         claims = {"aud": "https://storage.azure.com", "iss": "https://sts.windows.net/tenant/"}
         parts = ({"alg": "HS256", "typ": "JWT"}, {**claims, "iat": now - 60, "nbf": now - 60, "exp": now + 3600}, {})
         token = ".".join(base64.urlsafe_b64encode(json.dumps(part).encode()).decode().rstrip("=") for part in parts)
-        status, answer = 200, {"access_token": token, "expires_in": 3600, "token_type": "Bearer"}
+        status = 200
+        answer = {"access_token": token, "expires_in": 3600, "token_type": "Bearer"}
         if form["client_assertion"] != ["trusted"]:
-            status, answer = 400, {"error": "invalid_request", "error_description": "AADSTS70021: no match"}
+            status = 400
+            answer = {"error": "invalid_request", "error_description": "AADSTS70021: no match"}
         body = json.dumps(answer).encode()
         self.send_response(status)
         self.send_header("Content-Type", "application/json")
@@ -212,7 +214,8 @@ class TokenService(http.server.BaseHTTPRequestHandler):
 
 
 def test_workload_identity(tls_server: AzuriteServer, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    pki, token_file = Path(tls_server.folder) / "pki", tmp_path / "token"
+    pki = Path(tls_server.folder) / "pki"
+    token_file = tmp_path / "token"
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.load_cert_chain(pki / "server.crt", pki / "server.key")
     spec = replace(azure_spec(tls_server, tmp_path / "c", tmp_path.name), credentials="")

@@ -108,7 +108,8 @@ def test_data_corrupted_in_transit_is_sent_again(
     direct, store = stores()
     expected = CALLS[name](store), contents(direct)
     direct, store = stores()
-    pass_on, numbers = proxy._pass_on, itertools.count(1)
+    pass_on = proxy._pass_on
+    numbers = itertools.count(1)
 
     def flip(message: bytes) -> bytes:
         return message[:-1] + bytes([message[-1] ^ 1])

@@ -53,7 +53,8 @@ def server(new_server: Callable[..., Postgres], pg_rootfs: Rootfs) -> Postgres:
 def test_rows_that_need_the_configuration_are_restored(
     server: Postgres, store: LocalDirectory, form: str, user: str
 ) -> None:
-    servers, copy = [Server.from_url(server.url("maps", user))], f"{form}_{user}"
+    servers = [Server.from_url(server.url("maps", user))]
+    copy = f"{form}_{user}"
     make_backup(store, server, servers=servers, cluster=None, task={"databases": ("maps",), "form": form})
     task = RestoreTask(backup="latest", mode="new", restore_id=copy, databases=("maps",), renamed={"maps": copy})
     in_loop(restore(RestoreRequest(store=store, servers=servers, keys=(KEY,), task=task)))

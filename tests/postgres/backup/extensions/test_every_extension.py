@@ -75,7 +75,9 @@ def test_logical_restore(
 def test_the_pg_partman_of_earlier_images_runs_and_restores_into_the_current_one(
     new_server: Callable[..., Postgres], store: LocalDirectory, form: str
 ) -> None:
-    old, copy, sample = new_server(), new_server(), SAMPLES["pg_partman"]
+    old = new_server()
+    copy = new_server()
+    sample = SAMPLES["pg_partman"]
     if not old.sql("SELECT 1 FROM pg_available_extension_versions WHERE (name, version) = ('pg_partman', '5.2.4')"):
         pytest.skip("only the images for 17 had that version")
     old.sql(*ROLES[:5], "CREATE DATABASE app OWNER app")

@@ -69,7 +69,8 @@ def test_a_fault_that_passes_is_not_seen(name: str, google: Google, fresh: Calla
     straight, store = fresh()
     google.calm()
     wanted = call(store)
-    requests, objects = len(google.seen), left(straight)
+    requests = len(google.seen)
+    objects = left(straight)
     assert requests >= 1
     for at, fault in rounds(requests, PASSING):
         straight, store = fresh()
@@ -133,7 +134,8 @@ def test_somebody_elses_object_is_never_taken_for_our_own(
     """Nobody said what became of the write, and before the next try another writer's object is in the place."""
     straight, store = fresh()
     other = SMALL[::-1]
-    pass_on, done = Google._pass_on, threading.Event()
+    pass_on = Google._pass_on
+    done = threading.Event()
 
     def replaced(proxy: Google, request: bytes) -> bytes:
         answer = pass_on(proxy, request)

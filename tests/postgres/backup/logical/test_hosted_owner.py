@@ -68,7 +68,8 @@ class Hosted:
 
     def restore(self, user: str = "app", stop: StopFlag | None = None, **options: Any) -> tuple[RestoreResult, str]:
         task = RestoreTask(**{"backup": "latest", "mode": "in-place", "restore_id": "r", **options})
-        servers, tracker = [Server.from_url(self.server.url("shop", user))], ProgressTracker()
+        servers = [Server.from_url(self.server.url("shop", user))]
+        tracker = ProgressTracker()
         request = RestoreRequest(
             store=self.store, servers=servers, keys=(KEY,), task=task, tracker=tracker, stop=stop or StopFlag()
         )
@@ -181,7 +182,9 @@ def test_a_cancelled_restore_changes_nothing(hosted: Hosted) -> None:
         "CREATE FUNCTION vault.stall() RETURNS event_trigger LANGUAGE plpgsql AS 'BEGIN PERFORM pg_sleep(60); END'",
         "CREATE EVENT TRIGGER stall ON ddl_command_end WHEN TAG IN ('GRANT') EXECUTE FUNCTION vault.stall()",
     )
-    before, stop, deadline = hosted.dump(), StopFlag(), time.monotonic() + 50
+    before = hosted.dump()
+    stop = StopFlag()
+    deadline = time.monotonic() + 50
     with ThreadPoolExecutor(1) as pool:
         restoring = pool.submit(hosted.restore, stop=stop)
         while not hosted.provider("SELECT 1 FROM pg_stat_activity WHERE wait_event = 'PgSleep'"):
@@ -258,7 +261,8 @@ def test_a_failed_restore_drops_the_database_that_it_created(hosted: Hosted) -> 
 
 
 def test_the_way_back_from_a_partly_applied_deploy(hosted: Hosted, tmp_path: Path) -> None:
-    url, store = hosted.server.url("shop", "app") + "&schema=public", ("--store", hosted.store.address)
+    url = hosted.server.url("shop", "app") + "&schema=public"
+    store = ("--store", hosted.store.address)
     folder = tmp_path / "migrations"
     for name, sql in {"0_init": "SELECT 1;", "1_add": "ALTER TABLE orders ADD n int;", "2_bad": "SELECT 1/0;"}.items():
         (folder / name).mkdir(parents=True)

@@ -224,7 +224,8 @@ def test_rows_that_mean_ill_command_nothing(
     keys: set[str] = set()
     for line in text.splitlines():
         if line.startswith("\\restrict "):
-            depth, keys = depth + 1, keys | {line.split()[1]}
+            depth = depth + 1
+            keys = keys | {line.split()[1]}
         elif line.startswith("\\unrestrict "):
             depth -= 1
         elif line.startswith(("COPY ", "CREATE TABLE ", "ALTER TABLE ")):

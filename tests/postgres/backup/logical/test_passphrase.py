@@ -15,7 +15,8 @@ from tests.postgres.backup.commands import decrypt
 from tests.postgres.backup.logical.passphrase_command import matriarch
 from tests.postgres.backup.physbed import started
 
-OLD, NEW = "passphrase:your-key", "passphrase:purple kettle café orbit seven"
+OLD = "passphrase:your-key"
+NEW = "passphrase:purple kettle café orbit seven"
 
 
 @pytest.mark.timeout(300)
@@ -71,7 +72,8 @@ def test_backups_archive_rotation_and_bundle(
 
 
 def test_21_characters_restore_with_and_without_a_newline(source: Postgres, tmp_path: Path) -> None:
-    line, store = "passphrase:abcdefghijklmnopqrstu", tmp_path / "store"
+    line = "passphrase:abcdefghijklmnopqrstu"
+    store = tmp_path / "store"
     store.mkdir()
     for key in (line, line + "\n"):
         warnings = matriarch(key, "backup", "--url", source.url("app"), "--store", store).stderr

@@ -23,7 +23,8 @@ POOL = "schema=shop&connection_limit=5&pool_timeout=2&connect_timeout=15&socket_
 def secure(tools: Path, short_folder: Path) -> Iterator[Postgres]:
     """A server that accepts TCP connections only with TLS and a client certificate."""
     server = Postgres(short_folder / "prisma").create()
-    folder, ca = server.folder, Authority()
+    folder = server.folder
+    ca = Authority()
     try:
         server.sql("CREATE DATABASE app")
         server.sql("CREATE SCHEMA shop", "CREATE TABLE shop.t AS SELECT generate_series(1, 100) i", database="app")

@@ -41,7 +41,8 @@ def contents(server: Postgres) -> list[object]:
 
 @pytest.mark.parametrize("form", ["plain", "directory"])
 def test_each_view_keeps_its_rows(server: Postgres, store: LocalDirectory, form: str) -> None:
-    before, tracker = contents(server), ProgressTracker()
+    before = contents(server)
+    tracker = ProgressTracker()
     make_backup(store, server, task={"form": form})
     do_restore(store, server, mode="in-place", tracker=tracker)
     assert (contents(server), tracker.warnings) == (before, [])

@@ -172,7 +172,8 @@ def test_a_backup_under_load_is_one_moment(source: Postgres, target: Postgres, t
         step = seed
         while not end.is_set():
             step += 1
-            a, b = step * 7 % 1000 + 1, step * 13 % 1000 + 1
+            a = step * 7 % 1000 + 1
+            b = step * 13 % 1000 + 1
             async with session.transaction():
                 await session.execute("UPDATE account SET money = money - 1 WHERE id = $1", min(a, b))
                 await session.execute("UPDATE account SET money = money + 1 WHERE id = $1", max(a, b))

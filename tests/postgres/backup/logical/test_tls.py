@@ -52,7 +52,8 @@ async def test_a_store_that_is_away_for_longer_than_the_server_waits_for_a_reade
     monkeypatch.setattr(large_tables, "LEAST", 0 if apart else 1 << 60)
     one = await box.primary(parameters={"tcp_user_timeout": "1s"})
     await one.sql("CREATE TABLE t AS SELECT i, repeat('x', 900) AS filler FROM generate_series(1, 60000) i")
-    write, away = Packer.write, [5.0]
+    write = Packer.write
+    away = [5.0]
 
     def slow(packer: Packer, text: bytes | memoryview) -> None:
         write(packer, text)

@@ -52,7 +52,8 @@ def same_as(server: Postgres, store: object, folder: Path) -> None:
 
 
 def test_a_chain_goes_over_standbys_and_a_promotion(primary: Postgres, short_folder: Path, tmp_path: Path) -> None:
-    store, place = local(tmp_path / "store"), short_folder / f"s{time.monotonic_ns() % 10**9}"
+    store = local(tmp_path / "store")
+    place = short_folder / f"s{time.monotonic_ns() % 10**9}"
     standby = primary.clone(place / "a")
     late = primary.clone(place / "b")
     try:
@@ -94,7 +95,9 @@ def test_a_chain_goes_over_standbys_and_a_promotion(primary: Postgres, short_fol
 
 def test_a_server_that_was_set_back_is_backed_up_in_full(primary: Postgres, short_folder: Path, tmp_path: Path) -> None:
     """By a snapshot of its volume: same system, same timeline, and other WAL at the same places."""
-    store, data, snapshot = local(tmp_path / "store"), primary.folder / "data", tmp_path / "snapshot"
+    store = local(tmp_path / "store")
+    data = primary.folder / "data"
+    snapshot = tmp_path / "snapshot"
     primary.stop()
     shutil.copytree(data, snapshot)
     primary.start()
@@ -116,7 +119,9 @@ def test_also_where_another_backup_began_at_the_same_place(
     primary: Postgres, short_folder: Path, tmp_path: Path
 ) -> None:
     """A backup begins with a new segment, so that one of each history has the same LSN."""
-    store, data, snapshot = local(tmp_path / "store"), primary.folder / "data", tmp_path / "snapshot"
+    store = local(tmp_path / "store")
+    data = primary.folder / "data"
+    snapshot = tmp_path / "snapshot"
     primary.sql("CHECKPOINT")
     primary.stop()
     shutil.copytree(data, snapshot)
@@ -172,7 +177,8 @@ asyncio.run(backup.backup(physical_request(local(Path(sys.argv[2])), source, max
 
 def test_killed_at_random_moments(primary: Postgres, short_folder: Path, tmp_path: Path) -> None:
     """SIGKILL: what has a manifest has its whole chain, and retention still takes nothing that is needed."""
-    store, dice = local(tmp_path / "store"), random.Random(11)
+    store = local(tmp_path / "store")
+    dice = random.Random(11)
     command = [sys.executable, "-c", _CHILD, str(primary.folder), str(tmp_path / "store")]
     environment = {**os.environ, "PYTHONPATH": "operator:."}
     began = time.monotonic()

@@ -12,7 +12,8 @@ from tests.postgres.backup.physbed import physical_backup
 
 def test_the_number_that_a_backup_ends_with(source: Postgres, short_folder: Path, tmp_path: Path) -> None:
     """Also of a commit that is in the WAL and waits for a replica: no snapshot ends after it."""
-    store, standby = local(tmp_path / "store"), source.clone(short_folder / "numbers")
+    store = local(tmp_path / "store")
+    standby = source.clone(short_folder / "numbers")
     try:
         source.sql("CREATE TABLE numbers (n int)")
         source.sql("ALTER SYSTEM SET synchronous_standby_names = 'nobody'", "SELECT pg_reload_conf()")

@@ -125,13 +125,15 @@ def reorder(path: Path) -> None:
     begin += 4 + int.from_bytes(data[begin : begin + 4], "big")
     chunk = (1 << 20) + 16
     assert len(data) > begin + 2 * chunk
-    a, b = data[begin : begin + chunk], data[begin + chunk : begin + 2 * chunk]
+    a = data[begin : begin + chunk]
+    b = data[begin + chunk : begin + 2 * chunk]
     path.write_bytes(data[:begin] + b + a + data[begin + 2 * chunk :])
 
 
 def test_two_packs_swapped_and_one_of_another_backup(store: Store, tmp_path: Path) -> None:
     first, second = packs(store)[:2]
-    one, two = first.read_bytes(), second.read_bytes()
+    one = first.read_bytes()
+    two = second.read_bytes()
     first.write_bytes(two)
     second.write_bytes(one)
     refused(store, tmp_path / "data", "ObjectCorrupt")

@@ -88,7 +88,8 @@ def test_a_promotion_in_the_middle(
 def test_a_replica_that_follows_a_new_primary(source: Postgres, short_folder: Path, tmp_path: Path) -> None:
     """Its last checkpoint lies in the new timeline's first segment, which begins as a copy of the old one's."""
     store = local(tmp_path / "store")
-    heir, replica = source.clone(short_folder / "heir"), source.clone(short_folder / "replica")
+    heir = source.clone(short_folder / "heir")
+    replica = source.clone(short_folder / "replica")
     try:
         source.sql("CREATE TABLE kept AS SELECT generate_series(1, 100) AS i")
         source.stop()
@@ -161,7 +162,8 @@ def test_a_replica_that_goes_over_to_a_new_primary_in_the_middle(
     store = local(tmp_path / "store")
     old = source.clone(short_folder / "first")
     old.sql("SELECT pg_promote(true, 60)", "CHECKPOINT")
-    heir, replica = old.clone(short_folder / "second"), old.clone(short_folder / "reader")
+    heir = old.clone(short_folder / "second")
+    replica = old.clone(short_folder / "reader")
     old.sql("CREATE TABLE filler AS SELECT generate_series(1, 100) AS i")  # the fork is within a segment that both have
     read = engine.read_control
 
@@ -191,7 +193,9 @@ def test_wal_that_is_gone_at_the_end_leaves_no_backup(
     source: Postgres, short_folder: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The first or the last segment that replay needs, or the history of the timeline."""
-    store, end, away = local(tmp_path / "store"), engine.end, tmp_path / "away"
+    store = local(tmp_path / "store")
+    end = engine.end
+    away = tmp_path / "away"
     server = source.clone(short_folder / "lacking")
     lost = Path()
 
@@ -220,7 +224,8 @@ def test_wal_that_is_gone_at_the_end_leaves_no_backup(
 def test_what_ends_the_process_after_the_manifest_takes_nothing_away(
     source: Postgres, short_folder: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    store, complete = local(tmp_path / "store"), engine.complete
+    store = local(tmp_path / "store")
+    complete = engine.complete
 
     def ended(*given: Any, **how: Any) -> Any:
         complete(*given, **how)
@@ -256,7 +261,8 @@ def bad_pages(data: Path) -> int:
     for path in (p for p in data.rglob("*") if p.is_file() and relation(str(p.relative_to(data)))):
         whole = path.read_bytes()
         found = check(whole, range(len(whole) // PAGE), 1 << 63)
-        count, pages = count + len(found.bad), pages + found.pages
+        count = count + len(found.bad)
+        pages = pages + found.pages
     assert pages > 1000
     return count
 

@@ -100,7 +100,8 @@ def files(directory: Path) -> dict[str, object]:
     """All that is in it, by content, without following a link."""
     found: dict[str, object] = {}
     for path in sorted(directory.rglob("*")):
-        name, stat = str(path.relative_to(directory)), path.lstat()
+        name = str(path.relative_to(directory))
+        stat = path.lstat()
         if path.is_symlink():
             found[name] = str(path.readlink())
         elif path.is_file():
@@ -112,7 +113,8 @@ def files(directory: Path) -> dict[str, object]:
 
 def same(new: Path, plain: Path) -> bool:
     """But for the time of what a restore writes itself."""
-    one, other = files(new), files(plain)
+    one = files(new)
+    other = files(plain)
     for name in ("postgresql.auto.conf", "recovery.signal"):
         assert (new / name).read_bytes() == (plain / name).read_bytes()
         del one[name], other[name]
@@ -138,7 +140,8 @@ def flip(path: Path, at: int) -> None:
 
 
 def test_of_the_same_content_nothing_is_fetched(store: Counted, old: Path, made: Path, tmp_path: Path) -> None:
-    before, tracker = files(old), ProgressTracker()
+    before = files(old)
+    tracker = ProgressTracker()
     physical_restore(store, tmp_path / "new", reuse=old, tracker=tracker)
     assert store.packs == []
     assert tracker.reused == the_map(store).size
@@ -279,9 +282,12 @@ def test_the_directory_of_a_server_that_writes(server: Postgres, short_folder: P
         told = content(server)
     with load(server, "other"):
         for backup in backups:
-            store, plain, new = Counted(folder), tmp_path / "plain" / backup.body.id, tmp_path / "new" / backup.body.id
+            store = Counted(folder)
+            plain = tmp_path / "plain" / backup.body.id
+            new = tmp_path / "new" / backup.body.id
             physical_restore(store, plain, backup=backup.body.id)
-            all_packs, store.packs = len(store.packs), []
+            all_packs = len(store.packs)
+            store.packs = []
             tracker = ProgressTracker()
             physical_restore(store, new, backup=backup.body.id, reuse=server.folder / "data", tracker=tracker)
             assert same(new, plain)
@@ -346,13 +352,15 @@ def test_a_damaged_pack_is_still_found(store: Counted, old: Path, made: Path, tm
 
 def copy_packs(store: LocalDirectory) -> tuple[Pack, ...]:
     """Those of the biggest file."""
-    contents, path = the_map(store), biggest(store)
+    contents = the_map(store)
+    path = biggest(store)
     (file,) = (f for f in contents.files if f.path == path)
     return tuple(contents.packs[p.pack] for p in file.pieces)
 
 
 def test_a_directory_that_changes_all_the_while(store: Counted, old: Path, made: Path, tmp_path: Path) -> None:
-    table, over = old / biggest(store), threading.Event()
+    table = old / biggest(store)
+    over = threading.Event()
 
     def scribble() -> None:
         at = 0
@@ -406,9 +414,12 @@ def used(place: Path) -> int:
 
 def test_on_xfs_the_extents_are_shared(store: Counted, made: Path, xfs: Path) -> None:
     old = Path(shutil.copytree(made / "plain", xfs / "old"))
-    table, size = biggest(store), the_map(store).size
+    table = biggest(store)
+    size = the_map(store).size
     flip(old / table, PACK + 5)
-    before, empty, tracker = files(old), used(xfs), ProgressTracker()
+    before = files(old)
+    empty = used(xfs)
+    tracker = ProgressTracker()
     physical_restore(store, xfs / "new", reuse=old, tracker=tracker)
     assert len(store.packs) == 1
     assert tracker.reused == size - PACK

@@ -124,7 +124,8 @@ def test_what_it_refuses_and_that_it_leaves_nothing(source: Postgres, tmp_path: 
 @pytest.mark.timeout(420)
 def test_increments_come_back_as_by_the_command(tools: Path, short_folder: Path, tmp_path: Path) -> None:
     """A chain of three: each increment to the byte as `matriarch restore` makes it, the newest by default."""
-    store, here = local(tmp_path / "store"), tmp_path / "store"
+    store = local(tmp_path / "store")
+    here = tmp_path / "store"
     (tmp_path / "key").write_bytes(KEY.secret)
     server = Postgres(short_folder / "chain").create()
     try:
@@ -143,7 +144,8 @@ def test_increments_come_back_as_by_the_command(tools: Path, short_folder: Path,
         server.stop()
     assert decrypt("verify", tmp_path / "key", here).count(", well") == 4  # and the archive
     for number, which in ((1, ("--id", made[1].body.id)), (2, ())):
-        ours, theirs = short_folder / f"chain-{number}", tmp_path / f"command-{number}"
+        ours = short_folder / f"chain-{number}"
+        theirs = tmp_path / f"command-{number}"
         decrypt("backup", tmp_path / "key", here, ours / "data", *which)
         matriarch("restore", "--store", str(here), "--backup", made[number].body.id, "--to-directory", str(theirs))
         assert files(ours / "data") == files(theirs)
@@ -166,10 +168,12 @@ def files(data: Path) -> dict[str, tuple[int, int, bytes]]:
     """Mode, time and digest of each; of the two that say who wrote them only what PostgreSQL reads."""
     found = {}
     for path in data.rglob("*"):
-        text, facts = path.read_bytes() if path.is_file() else b"", path.stat()
+        text = path.read_bytes() if path.is_file() else b""
+        facts = path.stat()
         when = 0 if path.is_dir() else int(facts.st_mtime)
         if path.name in ("pg_hba.conf", "postgresql.auto.conf"):
-            text, when = b"\n".join(sorted(line for line in text.splitlines() if line[:1] != b"#")), 0
+            text = b"\n".join(sorted(line for line in text.splitlines() if line[:1] != b"#"))
+            when = 0
         if path.name == "recovery.signal":
             when = 0
         found[str(path.relative_to(data))] = (facts.st_mode, when, hashlib.sha256(text).digest())

@@ -88,7 +88,8 @@ def test_a_backup_and_its_restore_take_as_long_as_they_may(
     _, without = run(task_of(form, source, where, None), tmp_path)
     limited, took = run(task_of(form, source, where, rate), tmp_path)
     assert limited.backup is not None
-    size, made = limited.backup.size, limited.backup.id
+    size = limited.backup.size
+    made = limited.backup.id
     assert size > 45 * MIB
     assert size / rate - 1.5 < took < size / rate + without + 3.0, f"{without:.1f} s without a limit"
 

@@ -39,7 +39,8 @@ def store(kind: str, proxy: FaultProxy, tmp_path: Path) -> Store:
 @pytest.mark.parametrize("kind", SERVERS)
 @pytest.mark.parametrize(("size", "on_azure"), [(0, [1, 1, 1]), (4 << 20, [1, 1, 3]), (8 << 20, [1, 2, 5])])
 def test_requests_per_read(kind: str, size: int, on_azure: list[int], store: Store, proxy: FaultProxy) -> None:
-    data, counts = DATA[:size], []
+    data = DATA[:size]
+    counts = []
     store.put("big", data)
     for is_correct in (
         lambda: read_head(store, "big", 100)[:100] == data[:100],
@@ -55,7 +56,8 @@ def test_requests_per_read(kind: str, size: int, on_azure: list[int], store: Sto
 @pytest.mark.parametrize("kind", ["azure"])
 def test_later_ranges_share_a_round_trip(store: Store, proxy: FaultProxy, monkeypatch: pytest.MonkeyPatch) -> None:
     store.put("big", DATA)
-    together, pass_on = threading.Barrier(4, timeout=10), proxy._pass_on
+    together = threading.Barrier(4, timeout=10)
+    pass_on = proxy._pass_on
 
     def wait_for_the_others(request: bytes) -> bytes:
         if b"bytes=0-" not in request and not together.broken:

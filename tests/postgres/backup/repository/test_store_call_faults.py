@@ -63,7 +63,8 @@ def left(place: Place) -> dict[str, bytes]:
 
 @pytest.mark.parametrize("name", CALLS)
 def test_a_fault_that_passes_is_not_seen(name: str, fresh: Callable[[], Place]) -> None:
-    call, place = CALLS[name], fresh()
+    call = CALLS[name]
+    place = fresh()
     wanted: list[Any] = []
     requests = count(place, lambda: wanted.append(call(place.struck())))
     objects = left(place)
@@ -80,7 +81,8 @@ def test_a_fault_that_passes_is_not_seen(name: str, fresh: Callable[[], Place]) 
 
 @pytest.mark.parametrize("name", CALLS)
 def test_a_refusal_is_named(name: str, fresh: Callable[[], Place]) -> None:
-    call, place = CALLS[name], fresh()
+    call = CALLS[name]
+    place = fresh()
     before = left(place)
     requests = count(place, lambda: call(place.struck()))
     for at, fault in rounds(requests, (Fault.DENIED,)):
@@ -159,7 +161,8 @@ def test_somebody_elses_object_is_never_taken_for_our_own(
     """Nobody said what became of the write, and before the next try another writer's object is in the place."""
     place = fresh()
     other = data[::-1]  # of the same size
-    pass_on, done = FaultProxy._pass_on, threading.Event()
+    pass_on = FaultProxy._pass_on
+    done = threading.Event()
 
     def replaced(proxy: FaultProxy, request: bytes) -> bytes:
         answer = pass_on(proxy, request)

@@ -258,11 +258,13 @@ def staying(operation: str, new_round: Callable[[str], Round], share: int | None
     for at, fault in rounds(once(operation, new_round), faults, share):
         r = new_round(operation)
         r.place.proxy.strike(at, fault, for_good=fault is not Fault.DENIED)
-        ended, why = True, None
+        ended = True
+        why = None
         try:
             work(r, r.place.struck())
         except MatriarchError as error:
-            ended, why = False, getattr(error, "reason", "")
+            ended = False
+            why = getattr(error, "reason", "")
         allowed = (None, "CredentialsRefused" if fault is Fault.DENIED else "StoreUnavailable")
         assert why in allowed, (at, fault, r.place.proxy.struck)
         hit = [str(s) for s in r.place.proxy.struck]

@@ -239,7 +239,8 @@ async def test_a_promise_is_kept_before_it_is_spoken(monkeypatch: pytest.MonkeyP
     herd.c.standby.following = (A, "10.0.0.1")
 
     async def cut_stream() -> None:
-        server.lsn, server.cut = WAL + 8, True
+        server.lsn = WAL + 8
+        server.cut = True
 
     monkeypatch.setattr(herd.c.files, "write_promise", written.append)
     monkeypatch.setattr(server, "cut_stream", cut_stream)

@@ -51,7 +51,9 @@ class Field(Herd):
         slow: Mapping[str, float] | None = None,
     ) -> None:
         state: LeaseState = replace(QUORUM, voters=MEMBERS[1:instances], k=k)
-        self.api, self.silent, self.ended = Api(state), set(), 0
+        self.api = Api(state)
+        self.silent = set()
+        self.ended = 0
         self.elected: asyncio.Future[str] = asyncio.get_running_loop().create_future()
         self.members = {m.instance: self._member(m, (lsn or {}).get(m.instance, WAL)) for m in state.voters}
         for name, made in self.members.items():
@@ -70,7 +72,8 @@ class Field(Herd):
         async def end_client_sessions() -> None:
             self.ended += 1
 
-        server.vote_position, server.end_client_sessions = vote_position, end_client_sessions
+        server.vote_position = vote_position
+        server.end_client_sessions = end_client_sessions
 
     async def post(self, to: str, path: str, body: Mapping[str, Any], *, timeout: float = 1.0) -> dict[str, Any]:
         """What was asked goes on where the answer is not waited for."""
@@ -100,13 +103,15 @@ class Field(Herd):
 
     async def _candidacy(self, one: Instance) -> None:
         """As the agent's, without what only makes it quicker."""
-        wait, failures = random.random() / 100, 0
+        wait = random.random() / 100
+        failures = 0
         while not self.elected.done():
             await asyncio.sleep(wait)
             answer = candidate.should_start_election(one, others_answering=1)
             wait = candidate.next_check_delay(answer, leads=False)
             if not answer.yes:
-                one.election.requested_candidate, failures = None, 0
+                one.election.requested_candidate = None
+                failures = 0
                 continue
             pause = 0.3
             try:

@@ -21,7 +21,9 @@ from matriarch.decide.ha.member import Member
 from matriarch.kube.errors import Conflict, Forbidden
 from matriarch.postgres.timeline import WalPosition
 
-A, B, C = Member("orders-1", "aa"), Member("orders-2", "bb"), Member("orders-3", "cc")
+A = Member("orders-1", "aa")
+B = Member("orders-2", "bb")
+C = Member("orders-3", "cc")
 STATE = LeaseState(epoch=5, holder=A, bootstrap="orders-1", mode="quorum", voters=(B,), k=1, system_identifier="7")
 
 
@@ -223,7 +225,8 @@ async def test_renewals_count_after_versions_went_back(monkeypatch: pytest.Monke
     server.write(STATE, "t1")
     mine = leases(server)
     await mine.read()
-    now, server.version = 2000, 1500
+    now = 2000
+    server.version = 1500
     server.write(STATE, "t2")
     await mine.read()
     assert mine.renewal_seen == 2000
@@ -395,6 +398,7 @@ async def test_a_renewal_counts_from_when_it_was_sent(monkeypatch: pytest.Monkey
         nonlocal now
         now = 2000
 
-    server.before, server.lose = [slow], lose
+    server.before = [slow]
+    server.lose = lose
     await mine.renew(no_voters=False)
     assert mine.renewed == 1000

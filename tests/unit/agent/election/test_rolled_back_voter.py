@@ -15,7 +15,8 @@ from matriarch.decide.ha.stale_volume import stale_vote_reason
 from matriarch.postgres.timeline import WalPosition
 from tests.unit.support.herd import QUORUM, WAL, A, B, C, Herd
 
-BEHIND, END = WalPosition(1, WAL - 800), WalPosition(1, WAL)
+BEHIND = WalPosition(1, WAL - 800)
+END = WalPosition(1, WAL)
 RECORDED = replace(QUORUM, wal=WalPosition(1, WAL + 800), voter_wal=((B, BEHIND), (C, END)))
 
 

@@ -10,7 +10,8 @@ from hypothesis import strategies as st
 
 from matriarch.agent.heartbeat.datagrams import MAX_PACKET, Context, Kind, Packet, decode, encode
 
-KEY, OTHER = b"k" * 32, b"o" * 32
+KEY = b"k" * 32
+OTHER = b"o" * 32
 CONTEXT = Context("prod", "orders")
 
 names = st.text("abcdefghijklmnopqrstuvwxyz0123456789-", min_size=1, max_size=63)

@@ -90,7 +90,8 @@ def test_k_voters_or_the_lease_stand_behind_every_support(
 def test_epochs_and_deadlines_only_grow(steps: list[tuple[int, int | None]]) -> None:
     deadline: Deadline | None = None
     for epoch, support in steps:
-        before, deadline = deadline, next_deadline(deadline, epoch, support)
+        before = deadline
+        deadline = next_deadline(deadline, epoch, support)
         if before is not None and deadline is not None:
             assert deadline.epoch >= before.epoch
             assert deadline.at >= before.at

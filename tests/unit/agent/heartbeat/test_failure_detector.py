@@ -16,7 +16,9 @@ from matriarch.agent.heartbeat.messages import HeartbeatState, PeerView
 from matriarch.decide.ha.election import T_FENCE
 from matriarch.decide.ha.member import Member
 
-A, B, C = Member("orders-1", "aa"), Member("orders-2", "bb"), Member("orders-3", "cc")
+A = Member("orders-1", "aa")
+B = Member("orders-2", "bb")
+C = Member("orders-3", "cc")
 ADDRESSES = {m.instance: m.instance for m in (A, B, C)}
 KEY = b"k" * 32
 
@@ -87,7 +89,8 @@ class Net:
 def test_a_beating_holder_has_leases_and_a_deadline_before_their_ends() -> None:
     net = Net(a=holder(), b=voter(B), c=voter(C))
     net.run(1)
-    deadline, granted = net.deadline(), [net.granted(B.instance), net.granted(C.instance)]
+    deadline = net.deadline()
+    granted = [net.granted(B.instance), net.granted(C.instance)]
     assert deadline is not None
     assert deadline > net.now + T_FENCE - 2 * BEAT
     assert all(g is not None and g >= deadline for g in granted)
@@ -147,7 +150,8 @@ def test_a_promise_stops_grants_at_once_and_is_heard() -> None:
     net = Net(a=holder(voters=(B,)), b=voter(B))
     net.run(1)
     net.machines[B.instance].apply(voter(B, sequence=2, promised=4), net.clock(B.instance))
-    granted, deadline = net.granted(B.instance), net.deadline()
+    granted = net.granted(B.instance)
+    deadline = net.deadline()
     net.run(1)
     assert (net.granted(B.instance), net.deadline()) == (granted, deadline)
     assert net.machines[A.instance].view(1).promise_heard == 4
@@ -210,7 +214,8 @@ def test_a_recorded_packet_is_believed_once() -> None:
     recorded = [out for origin, out in net.sent if origin == A.instance]
     net.cut = {(A.instance, B.instance), (B.instance, A.instance)}
     net.run(2)
-    heard, granted = net.seen(B.instance, A.instance).heard, net.granted(B.instance)
+    heard = net.seen(B.instance, A.instance).heard
+    granted = net.granted(B.instance)
     net.cut.clear()
     for out in recorded:
         net.deliver(A.instance, out)
@@ -279,7 +284,8 @@ def test_voters_are_woken_by_beats_and_seldom_by_each_other() -> None:
             woken = {}
             net.now += MILLISECOND // 4
             for origin, out in arriving:
-                machine, now = net.machines[out.address], net.clock(out.address)
+                machine = net.machines[out.address]
+                now = net.clock(out.address)
                 said = machine.receive(out.packet, origin, KEY, now)
                 woken.setdefault(out.address, []).extend([*said, *machine.tick(now)])
         heard = net.seen(B.instance, C.instance).heard
@@ -317,7 +323,8 @@ def test_the_agent_is_told_when_a_beat_is_missed_and_when_five_are() -> None:
 
 def test_a_voters_agent_is_told_of_a_lease_that_begins_and_not_of_one_that_goes_on() -> None:
     net = Net(a=holder(), b=voter(B), c=voter(C))
-    told, machine = [], net.machines[B.instance]
+    told = []
+    machine = net.machines[B.instance]
     for _ in range(50):
         machine.changed = False
         net.run(0.02)

@@ -24,7 +24,8 @@ from tests.unit.support.herd import ASYNC, QUORUM, Herd
 async def test_only_the_beats_are_lost(
     monkeypatch: pytest.MonkeyPatch, received: tuple[int, int | None], *, lost: bool
 ) -> None:
-    herd, answers = Herd(monkeypatch, QUORUM), iter(received)
+    herd = Herd(monkeypatch, QUORUM)
+    answers = iter(received)
 
     async def look(_: Instance) -> object:
         lsn = next(answers)

@@ -9,7 +9,8 @@ import pytest
 from matriarch.agent.clock import SECOND
 from matriarch.agent.heartbeat.keys import HeartbeatKeys
 
-OLD, NEW = b"a" * 32, b"b" * 32
+OLD = b"a" * 32
+NEW = b"b" * 32
 
 
 def test_a_change_of_key(tmp_path: Path) -> None:

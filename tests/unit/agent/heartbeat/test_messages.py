@@ -18,7 +18,8 @@ from matriarch.agent.heartbeat.messages import (
 )
 from matriarch.decide.ha.member import Member
 
-A, B = Member("orders-1", "aa"), Member("orders-2", "bb")
+A = Member("orders-1", "aa")
+B = Member("orders-2", "bb")
 STATE = HeartbeatState(7, "holder", A, 3, A, (B,), 1, {"orders-2": "10.0.0.2"}, 2, fence=True, lease_renewed=9)
 VIEW = HeartbeatView(7, 5, (PeerView("orders-2", heard=5, presence="refused", closed_at=4),), 10, 3, 11, 4)
 

@@ -15,7 +15,8 @@ from matriarch.agent.postgres.handle import ServerHandle
 from matriarch.common.errors import Unavailable
 from matriarch.postgres.config.settings import STREAM_FILE, StreamSettings, parse_stream
 
-OLD, NEW = StreamSettings(standby_names="ANY 1 (a)"), StreamSettings(standby_names="ANY 1 (b)")
+OLD = StreamSettings(standby_names="ANY 1 (a)")
+NEW = StreamSettings(standby_names="ANY 1 (b)")
 
 
 async def test_what_is_given_back_after_a_write_that_hung_is_what_the_file_says(
@@ -28,7 +29,9 @@ async def test_what_is_given_back_after_a_write_that_hung_is_what_the_file_says(
     assert await server.change_stream(lambda _: OLD)
     assert not await server.change_stream(lambda _: OLD)
 
-    goes_on, landed, write = threading.Event(), threading.Event(), files.write_durably
+    goes_on = threading.Event()
+    landed = threading.Event()
+    write = files.write_durably
 
     def hangs(*args: Any, **options: Any) -> bool:
         goes_on.wait(10)

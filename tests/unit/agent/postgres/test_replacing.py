@@ -189,7 +189,8 @@ def test_data_that_cannot_be_read_does_not_stand_in_the_way_of_what_replaces_it(
             server=FakeServer(control_data=damaged), lease=lease, postgres=PostgresState(system_identifier="")
         )
         loop = Loop.__new__(Loop)
-        loop._instance, loop._timeline = cast(Any, one), 0
+        loop._instance = cast(Any, one)
+        loop._timeline = 0
         loop._follower = cast(Any, SimpleNamespace(repair=SimpleNamespace(unreadable=lambda _: False)))
         return loop
 

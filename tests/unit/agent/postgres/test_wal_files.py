@@ -71,7 +71,8 @@ def test_what_is_archived_and_not_needed_goes_and_nothing_else(tmp_path: Path) -
 
 def test_what_waits_for_the_archive_outlives_a_rewind(tmp_path: Path) -> None:
     """The source got its copy when the store was away, and pg_basebackup noted as stored what came along."""
-    pg_wal, kept = tmp_path / "pg_wal", tmp_path / "wal"
+    pg_wal = tmp_path / "pg_wal"
+    kept = tmp_path / "wal"
     status = pg_wal / "archive_status"
     status.mkdir(parents=True)
     names = [segment_name(1, n * SEGMENT_SIZE) for n in range(1, 7)]

@@ -29,7 +29,8 @@ class Beats:
     """The heartbeat's rules, without its process."""
 
     def __init__(self, now: int) -> None:
-        self.pulse, self.sequence = FailureDetector(secrets.token_bytes(8), now), 0
+        self.pulse = FailureDetector(secrets.token_bytes(8), now)
+        self.sequence = 0
 
     @property
     def view(self) -> HeartbeatView:
@@ -44,7 +45,8 @@ class Cluster:
     """A holds the Lease, B and C are healthy voters; they hear each other, and share a clock."""
 
     def __init__(self, monkeypatch: pytest.MonkeyPatch, lease: LeaseState, role: ServerRole) -> None:
-        self.now, self.api = 1000 * SECOND, Api(lease)
+        self.now = 1000 * SECOND
+        self.api = Api(lease)
         for module in (candidate, instance, leases, loop, renewals, demotion, promotion):
             monkeypatch.setattr(module, "boottime", lambda: self.now)
         monkeypatch.setattr(renewals, "next_tick", lambda _: asyncio.sleep(0))

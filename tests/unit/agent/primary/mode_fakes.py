@@ -145,7 +145,10 @@ class Stage:
     """A holder that leads in `state` and should come to what `asynchronous` says."""
 
     def __init__(self, state: LeaseState, *, asynchronous: bool, instances: int = 3) -> None:
-        self.api, self.beats, self.postgres, self.guardian = Api(state), Beats(), Postgres(), Guardian()
+        self.api = Api(state)
+        self.beats = Beats()
+        self.postgres = Postgres()
+        self.guardian = Guardian()
         names = NAMES[:instances]
         config = ClusterConfig(
             1, names, 0 if asynchronous or instances == 1 else 1, required=not asynchronous, asynchronous=asynchronous

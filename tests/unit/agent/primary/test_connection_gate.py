@@ -127,7 +127,8 @@ async def test_what_was_seen_before_the_promotion_does_not_keep_the_door_shut() 
 
 async def test_commits_wait_for_those_alone_who_have_the_timeline_from_its_beginning() -> None:
     """PostgreSQL would take the word of a voter with a gap, too, once such a one streams."""
-    one, both = World(runs=CLAIM, seen=CLAIM), World(runs=CLAIM, seen=CLAIM, confirms=2)
+    one = World(runs=CLAIM, seen=CLAIM)
+    both = World(runs=CLAIM, seen=CLAIM, confirms=2)
     first = one.leadership()
     await first.try_open_gate()
     assert one.rules == [render_names(1, [str(B)])]
@@ -165,7 +166,8 @@ async def test_a_voter_whose_removal_may_still_land_acknowledges_nothing(
 async def test_a_winner_lets_nobody_in_before_it_knows_the_configuration_of_now() -> None:
     """A Restore in place may have had clients sent away while this member was silent."""
     world = World(runs=CLAIM, seen=CLAIM)
-    leadership, answer = world.leadership(), asyncio.Event()
+    leadership = world.leadership()
+    answer = asyncio.Event()
     world.made.config_read.task = asyncio.create_task(answer.wait())
     await leadership.try_open_gate()
     assert (world.made.gate.state, world.did) == ("closed", [])
@@ -213,7 +215,9 @@ async def test_a_bootstrap_that_fails_waits_for_the_clients_and_then_between_its
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """Each writes to WAL and catalogs."""
-    world, now, tries = World(runs=CLAIM, seen=CLAIM, confirms=0), SECOND, []
+    world = World(runs=CLAIM, seen=CLAIM, confirms=0)
+    now = SECOND
+    tries = []
     monkeypatch.setattr(primary_leadership, "boottime", lambda: now)
 
     async def nothing(*_: object, **__: object) -> None: ...
@@ -236,7 +240,8 @@ async def test_a_bootstrap_that_fails_waits_for_the_clients_and_then_between_its
         monkeypatch.setattr(part, "reconcile", nothing)
     monkeypatch.setattr(primary_leadership, "maintain_site_slots", nothing)
     monkeypatch.setattr(leadership, "_bootstrap", fails)
-    world.made.server.bootstrap.grant_connect, world.made.routing.forget_labels = nothing, lambda: None
+    world.made.server.bootstrap.grant_connect = nothing
+    world.made.routing.forget_labels = lambda: None
     await leadership.tick()
     assert (world.made.gate.state, tries) == ("closed", [])
     world.confirms = 1
@@ -261,13 +266,15 @@ async def test_a_volume_without_room_gets_no_new_segment(state: State, did: list
 async def test_the_bug_of_empty_names_outlasts_the_door(monkeypatch: pytest.MonkeyPatch) -> None:
     """It is built in for the histories under faults, which have to find its lost writes."""
     monkeypatch.setattr(voters.Voters, "wanted_names", mutated(voters, "empty-names").Voters.wanted_names)
-    world, both = World(runs=CLAIM, seen=CLAIM), render_names(1, [str(B), str(C)])
+    world = World(runs=CLAIM, seen=CLAIM)
+    both = render_names(1, [str(B), str(C)])
     await Leadership(world.instance(), record=500, fork=400, names=both).try_open_gate()
     assert world.rules == [""]
 
 
 async def test_voters_are_asked_for_this_epochs_first_record_and_all_since_the_fork() -> None:
-    world, asked = World(runs=CLAIM, seen=CLAIM), []
+    world = World(runs=CLAIM, seen=CLAIM)
+    asked = []
     leadership = Leadership(world.instance(), record=500, fork=400)
 
     async def flushed_by(lsn: int, names: list[str], *, fork: int) -> list[str]:

@@ -33,7 +33,8 @@ async def nothing(*_: object, **__: object) -> Any:
 
 def world(monkeypatch: pytest.MonkeyPatch, of: str = "1") -> tuple[Any, list[set[str]]]:
     """The instance, and each set of slots that its PostgreSQL was asked to keep."""
-    made, kept = Cluster(monkeypatch, LEASE, "primary").members[of], []
+    made = Cluster(monkeypatch, LEASE, "primary").members[of]
+    kept = []
     assert made.config is not None
     made.config = replace(made.config, instances=("orders-1", "orders-2"))
 

@@ -54,7 +54,8 @@ async def mode_after(
 
 
 async def test_it_goes_on_alone_as_soon_as_its_patience_ends(monkeypatch: pytest.MonkeyPatch) -> None:
-    made, begun = await stage(monkeypatch, required=False), boottime()
+    made = await stage(monkeypatch, required=False)
+    begun = boottime()
     assert await mode_after(made, Leadership(made.instance, 1), seconds=60) == "alone"
     assert WAIT <= boottime() - begun < 100 * WAIT
 

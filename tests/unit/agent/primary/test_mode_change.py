@@ -41,8 +41,10 @@ async def test_a_voter_that_may_lack_the_beginning_of_the_timeline_is_asked_for_
     """C has flushed what comes after the fork's segment and cannot replay past the fork (`decide/ha/fork.py`)."""
     stage = Stage(QUORUM, asynchronous=False)
     await stage.begin()
-    fork, flushed = SEGMENT_SIZE - 100, SEGMENT_SIZE + 100
-    stage.leadership.voters.record, stage.leadership.voters.fork = fork + 50, fork
+    fork = SEGMENT_SIZE - 100
+    flushed = SEGMENT_SIZE + 100
+    stage.leadership.voters.record = fork + 50
+    stage.leadership.voters.fork = fork
     whole = [replace(s, sent_lsn=flushed, flush_lsn=flushed, replay_lsn=flushed) for s in stage.senders()]
     gap = [whole[0], replace(whole[1], replay_lsn=fork)]
     for senders, named in ((gap, [B]), (whole, [B, C]), (gap, [B, C])):  # what was had once is not lost again
@@ -247,7 +249,8 @@ async def test_a_rule_that_was_narrowed_is_widened_without_the_api_server() -> N
 
 async def test_the_barrier_covers_the_sender_of_a_voter_that_leaves(monkeypatch: pytest.MonkeyPatch) -> None:
     """It goes on by the old names for a moment, and would release a commit that it alone has."""
-    stage, passed = Stage(QUORUM, asynchronous=False), []
+    stage = Stage(QUORUM, asynchronous=False)
+    passed = []
     await stage.begin()
     stage.leadership.voters.gapless = {B, C}
 

@@ -76,7 +76,9 @@ async def test_an_agent_that_restarted_beside_a_server_that_hangs_does_not_beat_
     """Its heartbeat goes on with what the former agent said, until this one knows better."""
     cluster = Cluster(monkeypatch, QUORUM, "primary")
     await cluster.live(1)
-    cluster.a.server_role, cluster.a.postgres.status, cluster.a._sent = "starting", None, None
+    cluster.a.server_role = "starting"
+    cluster.a.postgres.status = None
+    cluster.a._sent = None
     await cluster.live(RESTART / SECOND - 1)
     assert not should_start_election(cluster.members["2"]).yes
     await cluster.live(4)
@@ -103,7 +105,8 @@ async def test_a_primary_that_crashes_while_the_api_server_is_away_starts_again(
 ) -> None:
     """Nobody can be elected, so "fenced" would end all writes until the API server is back."""
     cluster = Cluster(monkeypatch, QUORUM, "primary")
-    a, done = cluster.a, []
+    a = cluster.a
+    done = []
     a.postgres.started_as_primary, a.election.promised, a.server = True, 5, Crashed(100)  # type: ignore[assignment]
 
     async def end_others(_: float) -> bool:
@@ -146,7 +149,8 @@ async def test_a_holder_that_fell_silent_is_heard_again_once_postgresql_leads_an
     """The fence took the disk too long, and nobody was elected: without answers its door could never open."""
     lease = replace(QUORUM, promoting=Promotion(2, 1, 100))
     cluster = Cluster(monkeypatch, lease, "stopped" if way == "start" else "standby")
-    a, holder = cluster.a, Holder(cluster.a)
+    a = cluster.a
+    holder = Holder(cluster.a)
     a.fencing.heartbeats_stopped = True
 
     async def done(*_: object, **__: object) -> Any:
@@ -175,7 +179,8 @@ async def test_a_holder_that_fell_silent_is_heard_again_once_postgresql_leads_an
 async def test_on_a_disk_that_hangs_it_falls_silent_before_its_processes_end(monkeypatch: pytest.MonkeyPatch) -> None:
     """They end when the disk answers again; until a holder is silent nobody else is elected."""
     cluster = Cluster(monkeypatch, QUORUM, "primary")
-    a, disk = cluster.a, threading.Event()
+    a = cluster.a
+    disk = threading.Event()
     ended = asyncio.Event()
 
     async def end_others(_: float) -> bool:
@@ -185,7 +190,8 @@ async def test_on_a_disk_that_hangs_it_falls_silent_before_its_processes_end(mon
     a.supervisor = SimpleNamespace(kill_others=end_others)  # type: ignore[assignment]
     a.files = SimpleNamespace(write_fenced=lambda _: disk.wait(30))  # type: ignore[assignment]
     await cluster.live(1)
-    told, tell = asyncio.Event(), Instance.sync_heartbeat
+    told = asyncio.Event()
+    tell = Instance.sync_heartbeat
 
     async def sync_beats(of: Instance) -> int:
         told.set()
@@ -208,7 +214,9 @@ async def test_on_a_disk_that_hangs_it_falls_silent_before_its_processes_end(mon
 async def test_a_primary_that_ends_beside_a_new_agent_is_a_primary_that_ended(monkeypatch: pytest.MonkeyPatch) -> None:
     """The agent was restarted, and did not start this PostgreSQL itself: there is an election all the same."""
     cluster = Cluster(monkeypatch, QUORUM, "primary")
-    a, holder, why = cluster.a, Holder(cluster.a), []
+    a = cluster.a
+    holder = Holder(cluster.a)
+    why = []
 
     async def nothing(*_: object, **__: object) -> Any:
         return []

@@ -135,7 +135,9 @@ async def test_poolers_are_not_paused_by_one_that_leads_no_more(monkeypatch: pyt
     async def done(*_: object, **__: object) -> None: ...
 
     async def checkpoint(**_: object) -> None:
-        instance.lease, instance.is_holder, instance.server_role = replace(QUORUM, epoch=99), False, "stopped"
+        instance.lease = replace(QUORUM, epoch=99)
+        instance.is_holder = False
+        instance.server_role = "stopped"
 
     async def pause(_: object) -> None:
         raise AssertionError("the poolers were paused")

@@ -16,7 +16,8 @@ from matriarch.decide.ha.member import Member
 from matriarch.decide.instance.routing import CLOSE_AFTER_MOVE
 from tests.unit.support.agent_fakes import FakeServer
 
-A, B = Member("orders-1", "1" * 12), Member("orders-2", "2" * 12)
+A = Member("orders-1", "1" * 12)
+B = Member("orders-2", "2" * 12)
 LEASE = LeaseState(epoch=5, holder=A, bootstrap="orders-1", mode="quorum", voters=(B,), k=1, opened=True)
 
 
@@ -24,10 +25,13 @@ class _Side:
     """What of an instance is used here; `says` is the heir's answer."""
 
     def __init__(self, says: dict[str, Any] | Exception, *, waits: bool = True, role: str = "standby") -> None:
-        self.lease, self.is_holder, self.server_role = LEASE, role == "primary", role
+        self.lease = LEASE
+        self.is_holder = role == "primary"
+        self.server_role = role
         self.addresses = {B.instance: "192.0.2.2"}
         self.env = SimpleNamespace(instance=B.instance)
-        self.gate, self.standby = GateState(), StandbyState(has_followed=True)
+        self.gate = GateState()
+        self.standby = StandbyState(has_followed=True)
         self.settings = SettingsState(applied=(1,))
         self.kube = SimpleNamespace(unavailable_at=0)
         self.server = FakeServer(gate_holds_clients=lambda: waits)

@@ -210,7 +210,9 @@ async def test_a_switchover_that_runs_is_not_begun_a_second_time(monkeypatch: py
         raise AssertionError("another heir is looked for")
 
     def over() -> None:
-        instance.server_role, instance.is_holder, instance.primary.switchover["state"] = "stopped", False, "done"
+        instance.server_role = "stopped"
+        instance.is_holder = False
+        instance.primary.switchover["state"] = "done"
 
     monkeypatch.setattr(shutdown, "_short_grace", short_grace)
     monkeypatch.setattr(demotion, "switchover_candidates", heirs)

@@ -193,7 +193,8 @@ def reader(report: FollowerReport) -> SourceArchive:
         config=told(blueprint(replica=BOTH)), lease=FOLLOWS, postgres=PostgresState(system_identifier="7")
     )
     archive = SourceArchive(instance)
-    archive._report, archive._reported_at = report, time.monotonic()
+    archive._report = report
+    archive._reported_at = time.monotonic()
     archive._promotion_requested_at = archive._reported_at - 30
     return archive
 
@@ -239,10 +240,8 @@ async def test_a_copy_that_the_source_left_is_made_anew_where_no_host_will_come(
 ) -> None:
     wish = {"enabled": False, "promotion": "forced"} if forced else {}
     follower, clone = follows(monkeypatch, replica={**BOTH, **wish})
-    follower._source_status, follower._by_archive = (
-        source.SourceStatus("7", 3, (Switch(2, 1, 100), Switch(3, 2, 600))),
-        True,
-    )
+    follower._source_status = source.SourceStatus("7", 3, (Switch(2, 1, 100), Switch(3, 2, 600)))
+    follower._by_archive = True
     await follower._decide(FOLLOWS)
     assert clone.await_count == forced
     assert ("the rewind starts when orders-rw.prod.svc responds" in follower._error) is not forced
@@ -255,10 +254,8 @@ async def test_a_key_is_asked_for_before_a_new_copy(monkeypatch: pytest.MonkeyPa
         source.SourceStatus("7", 2, (Switch(2, 1, 100),)),
         boottime() - 2 * GONE_AFTER,
     )
-    follower.archive._report, follower.archive._reported_at = (
-        FollowerReport(error="The key is wrong."),
-        time.monotonic(),
-    )
+    follower.archive._report = FollowerReport(error="The key is wrong.")
+    follower.archive._reported_at = time.monotonic()
     await follower._decide(FOLLOWS)
     assert follower._error == "The key is wrong."
     follower.archive._report = FollowerReport()
@@ -276,7 +273,8 @@ def follows(monkeypatch: pytest.MonkeyPatch, **change: Any) -> tuple[SourceFollo
         data_discard_blocker=lambda _: "",
         standby=StandbyState(following=None),
     )
-    follower, clone = SourceFollower(instance), AsyncMock()
+    follower = SourceFollower(instance)
+    clone = AsyncMock()
     monkeypatch.setattr(follower, "clone", clone)
     return follower, clone
 

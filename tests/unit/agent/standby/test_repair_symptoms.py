@@ -106,7 +106,8 @@ async def test_one_record_may_take_as_long_as_it_likes(
 
 async def test_a_delayed_replica_that_somebody_paused_stays_so(monkeypatch: pytest.MonkeyPatch) -> None:
     """Perhaps it has the last copy of what a mistake destroyed, and the mistake comes next."""
-    late, other = Standby(monkeypatch, delay=3600, streams=True), Standby(monkeypatch, streams=True)
+    late = Standby(monkeypatch, delay=3600, streams=True)
+    other = Standby(monkeypatch, streams=True)
     late.paused = other.paused = True
     assert await other.looks(62, 100, 800, pace=0) == "ReplayPaused"
     assert await late.looks(9000, 100, 800, pace=0) is None

@@ -65,7 +65,8 @@ async def test_a_source_that_takes_no_connection_fails_no_rewind(follower: Follo
 async def test_the_next_waits_with_the_server_up(follower: Follower, monkeypatch: pytest.MonkeyPatch) -> None:
     instance: Any = follower._instance
     instance.epoch_heard = instance.election.promised = 0
-    instance.position, instance.data_discard_blocker = AsyncMock(), lambda _: ""
+    instance.position = AsyncMock()
+    instance.data_discard_blocker = lambda _: ""
     lease: Any = SimpleNamespace(epoch=5)
     monkeypatch.setattr(follow.attach, "verdict", lambda _: SimpleNamespace(kind="rewind", why="past the fork"))
     assert await follower._decide(lease, instance.me, HOLDER, "10.0.0.1") == 0
@@ -151,10 +152,8 @@ async def test_nor_does_it_stop_for_a_source_that_is_gone(follower: Follower) ->
 @pytest.mark.parametrize(("holder", "promised"), [("orders-1", 6), ("orders-3", 5)])
 async def test_an_election_meanwhile_ends_it(follower: Follower, holder: str, promised: int) -> None:
     instance: Any = follower._instance
-    instance.lease, instance.election.promised = (
-        SimpleNamespace(holder=Member(holder, "a"), epoch=5, mode="quorum"),
-        promised,
-    )
+    instance.lease = SimpleNamespace(holder=Member(holder, "a"), epoch=5, mode="quorum")
+    instance.election.promised = promised
     assert await follower._rewind(HOLDER, "10.0.0.1")
     assert instance.server.lifecycle.stop.await_count == instance.server.cloning.rewind.await_count == 0
     assert instance.busy == ""
@@ -162,7 +161,8 @@ async def test_an_election_meanwhile_ends_it(follower: Follower, holder: str, pr
 
 async def test_a_promise_from_before_it_followed_another_cluster_holds_up_nothing(follower: Follower) -> None:
     instance: Any = follower._instance
-    instance.lease, instance.election.promised = SimpleNamespace(holder=HOLDER, epoch=5, mode="follow"), 6
+    instance.lease = SimpleNamespace(holder=HOLDER, epoch=5, mode="follow")
+    instance.election.promised = 6
     await follower._rewind(HOLDER, "10.0.0.1")
     assert instance.server.cloning.rewind.await_count == 1
 

@@ -18,7 +18,8 @@ from matriarch.decide.ha.member import Member
 from matriarch.decide.instance.disk_space import Space
 from tests.unit.support.agent_fakes import FakeInstance, FakeServer
 
-A, B = Member("orders-1", "a"), Member("orders-2", "b")
+A = Member("orders-1", "a")
+B = Member("orders-2", "b")
 LEASE = LeaseState(epoch=5, holder=A, bootstrap="orders-1", mode="quorum", voters=(), k=1, opened=True)
 
 

@@ -21,7 +21,8 @@ async def test_it_is_told_once(left: int) -> None:
     disk = SimpleNamespace(free=150, ballast=32)
 
     def release() -> None:
-        disk.free, disk.ballast = disk.free + disk.ballast, 0
+        disk.free = disk.free + disk.ballast
+        disk.ballast = 0
 
     reserve: Any = SimpleNamespace(
         measure=lambda: (236 * MB, disk.free * MB, disk.ballast * MB),

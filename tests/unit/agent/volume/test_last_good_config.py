@@ -59,7 +59,8 @@ class Standby:
     """orders-2, whose PostgreSQL ends at each start, and once ran with the settings `before`."""
 
     def __init__(self, monkeypatch: pytest.MonkeyPatch, folder: Path, before: str) -> None:
-        self.now, self.clone = 1000 * SECOND, AsyncMock()
+        self.now = 1000 * SECOND
+        self.clone = AsyncMock()
         monkeypatch.setattr(module, "boottime", lambda: self.now)
         source = PrimaryReport("there", oldest_lsn=0, flushed_lsn=0, others=1)
         monkeypatch.setattr(module.upstream, "request_upstream_report", AsyncMock(return_value=source))
@@ -90,7 +91,8 @@ class Standby:
 
     async def starts(self, seconds: int) -> int:
         """How often it is started within that time, unless it is copied."""
-        tried, until = 0, self.now + seconds * SECOND
+        tried = 0
+        until = self.now + seconds * SECOND
         while self.now < until and not self.clone.called:
             pause = await self.repair.examine(None)
             await asyncio.sleep(0)  # Let the task that polls the primary run, as the real pause does.

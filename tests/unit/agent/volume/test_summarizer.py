@@ -17,7 +17,9 @@ from tests.unit.support.agent_fakes import FakeInstance, FakeServer
 
 class World:
     def __init__(self, monkeypatch: pytest.MonkeyPatch) -> None:
-        self.now, self.fails, self.asked = 1000 * SECOND, False, 0
+        self.now = 1000 * SECOND
+        self.fails = False
+        self.asked = 0
         monkeypatch.setattr(summarizer, "boottime", lambda: self.now)
         self.instance: Any = FakeInstance(
             server_role="standby",
@@ -149,7 +151,8 @@ async def test_what_fails_does_not_keep_the_stop_from_coming(monkeypatch: pytest
     stop.failed = error
     await stop.quiet()
     assert stop.instance.settings.summarizer_enabled
-    stop.failed, stop.gone = True, error
+    stop.failed = True
+    stop.gone = error
     await stop.quiet()
     stop.stopping.close()
     assert stop.instance.settings.summarizer_enabled

@@ -15,7 +15,8 @@ class Server:
     """Answers, or does not, or hangs; counts what it was asked."""
 
     def __init__(self) -> None:
-        self.now, self.asked = 100.0, 0
+        self.now = 100.0
+        self.asked = 0
         self.answer: int | None = 7
         self.away = False
         self.free = asyncio.Event()
@@ -62,7 +63,8 @@ async def test_one_question_without_an_answer_changes_nothing_and_is_not_put_aga
     assert await server.behind() == 7
     assert await server.behind(after=PAUSE - 1) == 7
     assert server.asked == 2
-    server.away, server.answer = False, 8
+    server.away = False
+    server.answer = 8
     assert await server.behind(after=1) == 8
     server.away = True
     assert await server.behind() == 8, "one without an answer after a good one is the first again"

@@ -18,7 +18,8 @@ from matriarch.decide.ha.member import Member
 from matriarch.decide.instance.disk_space import GB, Space
 from tests.unit.support.agent_fakes import FakeInstance, FakeServer
 
-A, B = Member("orders-1", "a"), Member("orders-2", "b")
+A = Member("orders-1", "a")
+B = Member("orders-2", "b")
 LEASE = LeaseState(epoch=5, holder=A, bootstrap="orders-1", mode="quorum", voters=(B,), k=1, opened=True)
 
 
@@ -26,7 +27,8 @@ class Primary:
     """Of a volume of 100 GB, and a replica that has room. `free` in GB."""
 
     def __init__(self, monkeypatch: pytest.MonkeyPatch, pgdata: Path) -> None:
-        self.now, self.free = 1000 * SECOND, 1
+        self.now = 1000 * SECOND
+        self.free = 1
         self.moves = AsyncMock()
         monkeypatch.setattr(module, "boottime", lambda: self.now)
         monkeypatch.setattr(module.demotion, "check_switchover_target", AsyncMock(return_value=B))

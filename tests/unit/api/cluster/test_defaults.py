@@ -77,7 +77,8 @@ def test_the_first_store_is_the_default() -> None:
 
 
 PLAIN = {"disabled": "i-accept-plaintext-backups"}
-MINE, THEIRS = {"keySecret": {"name": "mine"}}, {"keySecret": {"name": "theirs", "key": "k"}}
+MINE = {"keySecret": {"name": "mine"}}
+THEIRS = {"keySecret": {"name": "theirs", "key": "k"}}
 
 
 @pytest.mark.parametrize(

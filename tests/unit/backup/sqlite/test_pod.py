@@ -45,7 +45,8 @@ def test_the_file_is_closed_after_a_check(path: Path) -> None:
 
 
 def test_a_replaced_file_is_checked_at_the_next_poll(path: Path) -> None:
-    monitor, good = Monitor(path), path.with_name("app.db.before-restore-1")
+    monitor = Monitor(path)
+    good = path.with_name("app.db.before-restore-1")
     assert reason(monitor) is None
     path.rename(good)
     path.write_text("not a database" * 100)

@@ -32,7 +32,8 @@ class Kubernetes:
     """A cluster whose operator answers each request with `state`."""
 
     def __init__(self, state: str = "done", message: str = "orders-2 is primary.") -> None:
-        self.status, self.told = dict(LOST), {"state": state, "message": message}
+        self.status = dict(LOST)
+        self.told = {"state": state, "message": message}
         self.asked: list[str | None] = []
         self.away = False
         self.lease: LeaseState | None = LEASE
@@ -95,7 +96,8 @@ def test_an_operator_that_is_away_loses_no_writes_on_a_later_day(monkeypatch: py
 def test_without_a_yes_nothing_is_asked_for(
     terminal: bool, end: type[BaseException], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    kubernetes, answers = Kubernetes(), io.StringIO("n\n")
+    kubernetes = Kubernetes()
+    answers = io.StringIO("n\n")
     monkeypatch.setattr(answers, "isatty", lambda: terminal)
     monkeypatch.setattr("sys.stdin", answers)
     with pytest.raises(end):

@@ -26,7 +26,8 @@ def test_a_failure_is_shared_and_later_retried(monkeypatch: pytest.MonkeyPatch) 
 
 def test_other_calls_give_up_while_the_user_logs_in(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(pod_client, "RENEWAL_SECONDS", 0.01)
-    started, logged_in = threading.Event(), threading.Event()
+    started = threading.Event()
+    logged_in = threading.Event()
 
     def plugin() -> str:
         started.set()

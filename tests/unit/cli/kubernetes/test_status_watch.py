@@ -23,7 +23,9 @@ async def test_changes_are_printed_once_until_the_cluster_is_deleted(
     async with api.client() as kube:
         watching = asyncio.create_task(status_watch.watch_status(kube, "default", "orders", as_json=True, redraw=False))
         for statuses, primary in (({}, "orders-1"), ({"orders": 503}, "orders-1"), ({}, "orders-2")):
-            api.statuses, api.requests, cluster["status"]["primary"] = statuses, [], primary
+            api.statuses = statuses
+            api.requests = []
+            cluster["status"]["primary"] = primary
             await until(lambda: len(api.requests) > 10)
         api.objects.clear()
         with pytest.raises(Refused):

@@ -31,7 +31,8 @@ def test_the_variables(variables: dict[str, str], expected: Any) -> None:
 
 async def runs(monkeypatch, steps, contents, failing=()):
     """Return the second and the stores of each backup. A step is a second, and the operation that is running then."""
-    now, started = START, []
+    now = START
+    started = []
 
     async def read_store():
         return contents
@@ -50,7 +51,8 @@ async def runs(monkeypatch, steps, contents, failing=()):
     monkeypatch.setattr(schedule, "datetime", SimpleNamespace(now=lambda _: now))
     task = asyncio.create_task(schedule.run_schedule(backups, backup_policy({}, (), unencrypted=True), "dev"))
     for seconds, running in steps:
-        now, backups.operations.running = START + timedelta(seconds=seconds), running
+        now = START + timedelta(seconds=seconds)
+        backups.operations.running = running
         for _ in range(30):
             await asyncio.sleep(0)
     task.cancel()

@@ -119,8 +119,10 @@ async def test_a_backup_that_no_image_is_there_for_leaves_the_cluster_s_report_a
 
 async def test_a_backup_that_lacks_a_secret_ends_though_others_of_its_cluster_are_made_meanwhile() -> None:
     waiting = make("Backup", "far", {"cluster": "orders"}, creationTimestamp=f"{NOW:%Y-%m-%dT%H:%M:%SZ}")
-    there, phases = Namespace(cluster(), waiting), []
-    env, clock = there.env(), [NOW]
+    there = Namespace(cluster(), waiting)
+    phases = []
+    env = there.env()
+    clock = [NOW]
     env.now = lambda: clock[0]
     for _ in range(4):
         ended = clock[0] - timedelta(minutes=1)
@@ -176,7 +178,8 @@ async def test_backups_in_a_store_that_lost_some_meet_no_objective() -> None:
 
 async def test_the_figures_of_a_deleted_cluster_go(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(METRICS, "clusters", {})
-    there, woken = Namespace(cluster(), backup(0)), list[Key]()
+    there = Namespace(cluster(), backup(0))
+    woken = list[Key]()
     env = there.env()
     env.enqueue = lambda *key: woken.append(Key(*key))
     await reconcile_cluster_backups(Key("ClusterBackups", "prod", "orders"), env)
@@ -205,8 +208,10 @@ async def test_a_schedule_of_another_cluster_leaves_no_figures_under_the_old_one
 )
 async def test_another_cron_line_says_nothing_of_the_time_before_it(change: Object) -> None:
     """The backup of two o'clock is there, and at eleven somebody writes the line by which another was due since."""
-    key, there = Key("BackupSchedule", "prod", "nightly"), Namespace(cluster(), schedule(**OFTEN), backup(0))
-    env, clock = there.env(), [NOW]
+    key = Key("BackupSchedule", "prod", "nightly")
+    there = Namespace(cluster(), schedule(**OFTEN), backup(0))
+    env = there.env()
+    clock = [NOW]
     env.now = lambda: clock[0]
     await reconcile_schedule(key, env)
     clock[0] += timedelta(hours=9)

@@ -61,10 +61,8 @@ async def test_retention_waits_until_a_restore_has_chosen(
     """What it reads is known for sure when all of it was read."""
     made = f"{NOW - timedelta(hours=hours):%Y-%m-%dT%H:%M:%SZ}"
     restore = make("Restore", "long", {"source": source, "target": {"cluster": "copy"}}, status, creationTimestamp=made)
-    there, key = (
-        Namespace(cluster(), schedule(), backup(10), backup(0), restore),
-        Key("BackupSchedule", "prod", "nightly"),
-    )
+    there = Namespace(cluster(), schedule(), backup(10), backup(0), restore)
+    key = Key("BackupSchedule", "prod", "nightly")
     again = await reconcile_schedule(key, there.env())
     if pinned is None:
         assert not any(kind == "Job" for kind, _ in there.found)
@@ -177,7 +175,8 @@ async def test_a_retention_that_cannot_start_is_said_and_tried_again_and_stops_n
 
 @pytest.mark.parametrize(("phase", "pinned"), [("Pending", ("id3aa",)), ("Running", ())])
 async def test_a_retention_that_waits_learns_of_a_pin(phase: str, pinned: tuple[str, ...]) -> None:
-    there, key = Namespace(cluster(), schedule(), backup(3), backup(0)), Key("BackupSchedule", "prod", "nightly")
+    there = Namespace(cluster(), schedule(), backup(3), backup(0))
+    key = Key("BackupSchedule", "prod", "nightly")
     await reconcile_schedule(key, there.env())
     name, waiting = next((name, o) for (kind, name), o in there.found.items() if kind == "Job")
     waiting["metadata"]["uid"] = "first"

@@ -34,7 +34,8 @@ from matriarch.kube.config import Connection, Credentials
 from matriarch.kube.errors import ApiError, Forbidden, WebhookUnavailable, from_answer
 from tests.unit.support.cluster_world import world
 
-ROLE, POOLERS = Ref("Role", "orders"), Ref("Deployment", "orders-pooler-rw")
+ROLE = Ref("Role", "orders")
+POOLERS = Ref("Deployment", "orders-pooler-rw")
 ALL = (
     Apply(ROLE),
     Apply(POOLERS),
@@ -42,7 +43,9 @@ ALL = (
     CreatePod("orders-2"),
     GrowClaim("orders-1"),
 )
-APP, TLS, VOLUME = Ref("Secret", "orders-app"), Ref("Secret", "orders-2-tls"), Ref("PersistentVolumeClaim", "orders-2")
+APP = Ref("Secret", "orders-app")
+TLS = Ref("Secret", "orders-2-tls")
+VOLUME = Ref("PersistentVolumeClaim", "orders-2")
 
 QUOTA = Forbidden("exceeded quota", status=403, reason="Forbidden")
 SAID = 'Internal error occurred: failed calling webhook "x.example": failed to call webhook: Post "https://x"'
@@ -121,7 +124,8 @@ async def test_what_is_refused_holds_up_no_lost_pod(action: Action) -> None:
 async def test_for_a_silent_webhook_all_wait_at_once(monkeypatch: pytest.MonkeyPatch) -> None:
     """It may take 30 s for each object, and a run has a minute to come to the lost Pod."""
     secrets = (Certify(CertificatePlan(refresh=("orders-1-tls",))), MakePassword("orders-app"), Apply(APP))
-    together, made = asyncio.Barrier(len(secrets)), list[Action]()
+    together = asyncio.Barrier(len(secrets))
+    made = list[Action]()
 
     async def step(action: Action, *_: object) -> SavedState:
         if action not in secrets:
@@ -145,7 +149,8 @@ async def test_for_a_silent_webhook_all_wait_at_once(monkeypatch: pytest.MonkeyP
 
 
 async def test_so_do_certificates_and_each_has_its_try(monkeypatch: pytest.MonkeyPatch) -> None:
-    together, written = asyncio.Barrier(3), list[str]()
+    together = asyncio.Barrier(3)
+    written = list[str]()
 
     async def leaf(secret: str, *_: object, **__: object) -> None:
         async with asyncio.timeout(5):

@@ -14,7 +14,8 @@ from matriarch.controller.settings import Settings
 from matriarch.kube.client import Object
 
 NOW = datetime(2026, 3, 1, tzinfo=UTC)
-ONE, TWO = Key("DatabaseCluster", "prod", "orders"), Key("DatabaseCluster", "test", "orders")
+ONE = Key("DatabaseCluster", "prod", "orders")
+TWO = Key("DatabaseCluster", "test", "orders")
 
 
 def pod(image: str, *, ready: bool) -> Object:

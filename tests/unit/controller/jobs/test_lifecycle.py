@@ -38,7 +38,8 @@ async def test_a_schedule_removes_the_stuck_pods_of_its_jobs(annotations: dict[s
     found = schedule(suspend=bool(annotations))  # a suspended schedule runs no retention
     found["metadata"]["annotations"] = annotations
     secret = make("Secret", "s3", {}) | {"data": {"ACCESS_KEY_ID": "YQ==", "SECRET_ACCESS_KEY": "YQ=="}}
-    namespace, key = Namespace(cluster(), found, backup(0), secret), Key("BackupSchedule", "prod", "nightly")
+    namespace = Namespace(cluster(), found, backup(0), secret)
+    key = Key("BackupSchedule", "prod", "nightly")
     for _ in range(2):
         await reconcile_schedule(key, namespace.env())
     assert namespace.task().task == ("drill" if annotations else "retain")

@@ -76,7 +76,8 @@ def test_the_job_s_state(conditions: Any, state: JobState, reason: str) -> None:
     ],
 )
 def test_whether_the_last_pod_that_ended_lacked_memory(name: str, ended: Any, found: bool) -> None:
-    one, other = pod("a", "2026-03-01T02:00:00Z"), pod("b", "2026-03-01T02:01:00Z")
+    one = pod("a", "2026-03-01T02:00:00Z")
+    other = pod("b", "2026-03-01T02:01:00Z")
     one["status"]["containerStatuses"] = [{"name": name, "state": {"terminated": ended}}]
     after = pod("c", "2026-03-01T02:02:00Z", said=BAD.to_json())
     looked = [job_status(job(), pods, NOW).job for pods in ([one], [one, other], [one, after])]

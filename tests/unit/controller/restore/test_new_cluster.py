@@ -71,7 +71,8 @@ def test_overrides_win_field_by_field() -> None:
 
 
 def test_registry_secrets_are_the_source_s_or_others() -> None:
-    source, new = [{"name": "old"}], [{"name": "new"}]
+    source = [{"name": "old"}]
+    new = [{"name": "new"}]
     assert (
         new_cluster_manifest(restore(), cluster(imagePullSecrets=source), CHECKED)["spec"]["imagePullSecrets"] == source
     )

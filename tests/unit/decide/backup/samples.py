@@ -10,7 +10,9 @@ from matriarch.decide.jobs import JobDependency, JobFacts, JobState, Phase
 from matriarch.decide.verdict import Readiness, Verdict
 
 NOW = datetime(2026, 3, 1, 2, tzinfo=UTC)
-MINUTE, HOUR, DAY = timedelta(minutes=1), timedelta(hours=1), timedelta(days=1)
+MINUTE = timedelta(minutes=1)
+HOUR = timedelta(hours=1)
+DAY = timedelta(days=1)
 FILE = "backup-2026-03-01T02:00:00.000Z-abc123.sql.gz.enc"
 CLUSTER = ClusterFacts(uid="c1", deleting=False, ready_instances=3, refusal=None)
 SECRET = JobDependency(

@@ -16,8 +16,10 @@ from matriarch.controller.backup.auto_archive import abandon_reason, for_backups
 from matriarch.decide.backup.auto_archive import TRIAL, AutoArchiveFacts, AutoArchiveState, step
 
 NOW = datetime(2026, 3, 1, 12, tzinfo=UTC)
-BEFORE, LONG_AGO = NOW - timedelta(minutes=1), NOW - 2 * TRIAL
-MAIN, NEW = AutoArchiveState(store="main"), AutoArchiveState(store="main", since=NOW)
+BEFORE = NOW - timedelta(minutes=1)
+LONG_AGO = NOW - 2 * TRIAL
+MAIN = AutoArchiveState(store="main")
+NEW = AutoArchiveState(store="main", since=NOW)
 
 
 def look(**changes: Any) -> AutoArchiveFacts:
@@ -108,7 +110,8 @@ def test_an_archive_that_worked_goes_on_while_its_store_is_there(
     looks: list[tuple[int, bool, bool, bool, Any]],
 ) -> None:
     """Whatever becomes of backups, archivers and the order of stores: where it stops there is a hole."""
-    begun, now = AutoArchiveState(store="main", proven=True), NOW
+    begun = AutoArchiveState(store="main", proven=True)
+    now = NOW
     for wait, failing, pressure, can, default in looks:
         now += timedelta(seconds=wait)
         seen = look(now=now, failing=failing, pressure=pressure, default=default, backup=now if can else None)

@@ -86,7 +86,8 @@ def test_the_wal_in_between_follows_the_line() -> None:
 
 def test_summaries_have_to_cover_everything() -> None:
     wanted = (WalRange(1, 1000, 2000), WalRange(2, 2000, 3000))
-    first, second = WalRange(1, 900, 1600), WalRange(1, 1600, 2000)
+    first = WalRange(1, 900, 1600)
+    second = WalRange(1, 1600, 2000)
     third = WalRange(2, 2000, 3000)
     assert covering_summaries(wanted, [third, WalRange(1, 3, 900), second, first]) == (first, second, third)
     assert covering_summaries(wanted, [first, third]) == WalRange(1, 1600, 2000)

@@ -67,7 +67,8 @@ def test_whatever_dies_nothing_goes_that_was_not_announced_for_so_long(
     passes: list[tuple[int, set[str], bool, int]], grace: int
 ) -> None:
     """Each pass sees what no rule keeps at its time, and is killed after so many steps."""
-    now, there = NOW, set("abcd")
+    now = NOW
+    there = set("abcd")
     announced: dict[str, datetime] = {}
     kept_at: dict[str, datetime] = {}  # when a pass that lived long enough to say so found it wanted
     for hours, unwanted, dry, steps in passes:

@@ -260,7 +260,9 @@ class World:
             assert self.backup_id is None, "a second name was chosen"
             self.chosen += 1
             self.backup_id = f"file-{self.chosen}"
-        self.phase, self.jobs_made, self.job_seen = plan.phase, plan.jobs_made, plan.job_seen
+        self.phase = plan.phase
+        self.jobs_made = plan.jobs_made
+        self.job_seen = plan.job_seen
         if plan.make_job and not dies_after_status:
             self.jobs.setdefault(plan.jobs_made, JobState.ACTIVE)
             self.ever_made.add(plan.jobs_made)

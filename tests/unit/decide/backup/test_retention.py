@@ -333,5 +333,6 @@ def test_what_anybody_may_write_pushes_nothing_out(
         backup(f"fake{n}", age, opened=False, schedule=policy.schedule, physical=physical)
         for n, (age, physical) in enumerate(fakes)
     ]
-    without, plan = plan_retention(backups, policy, NOW), plan_retention([*backups, *made], policy, NOW)
+    without = plan_retention(backups, policy, NOW)
+    plan = plan_retention([*backups, *made], policy, NOW)
     assert set(plan.delete) - {b.id for b in made} <= set(without.delete)

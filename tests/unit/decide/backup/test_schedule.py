@@ -15,7 +15,9 @@ from matriarch.decide.cron import Fires
 from matriarch.decide.verdict import Readiness
 
 CREATED = datetime(2026, 3, 1, 12, tzinfo=UTC)
-DAY, HOUR, MINUTE = timedelta(days=1), timedelta(hours=1), timedelta(minutes=1)
+DAY = timedelta(days=1)
+HOUR = timedelta(hours=1)
+MINUTE = timedelta(minutes=1)
 TWO = datetime(2026, 3, 10, 2, tzinfo=UTC)
 """A night on which a daily schedule is due."""
 
@@ -157,7 +159,9 @@ def test_the_record_of_a_backup_that_retention_deleted_goes() -> None:
 
 # Retention
 
-GOOD, BAD, BUSY = RunPhase.COMPLETE, RunPhase.FAILED, RunPhase.ACTIVE
+GOOD = RunPhase.COMPLETE
+BAD = RunPhase.FAILED
+BUSY = RunPhase.ACTIVE
 
 
 @pytest.mark.parametrize(
@@ -189,7 +193,8 @@ def test_when_retention_looks_at_the_store(
 
 def test_the_record_of_the_newest_proven_backup_stays_and_takes_nobody_s_place() -> None:
     """Without it retention would not know any more which one a restore has proven."""
-    older, proven = run(TWO - 9 * DAY, proven=True), run(TWO - 8 * DAY, proven=True)
+    older = run(TWO - 9 * DAY, proven=True)
+    proven = run(TWO - 8 * DAY, proven=True)
     runs = (older, proven, *(run(TWO - n * DAY) for n in range(7, -1, -1)))
     assert plan_schedule(facts(TWO + HOUR, runs=runs, keep_complete=7)).prune == (older.name, runs[2].name)
 

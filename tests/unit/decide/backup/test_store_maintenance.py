@@ -23,7 +23,8 @@ from matriarch.decide.backup.store_maintenance import (
 )
 
 NOW = datetime(2026, 11, 25, tzinfo=UTC)
-MINUTE, HOUR = timedelta(minutes=1), timedelta(hours=1)
+MINUTE = timedelta(minutes=1)
+HOUR = timedelta(hours=1)
 RAN = LastRun(started=NOW - HOUR, finished=NOW - 50 * MINUTE)
 FACTS = MaintenanceFacts(now=NOW, filled=True, newest_backup=NOW - 2 * HOUR, busy=False, last=RAN)
 

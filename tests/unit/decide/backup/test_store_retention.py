@@ -26,10 +26,12 @@ WINDOW = 14 * DAY
 @pytest.mark.parametrize("store_days", [None, 30])
 @pytest.mark.parametrize("case", ["control", "one drill", "one manual backup", "renamed schedule"])
 async def test_six_months_of_nightly_backups(case, store_days):
-    kept, start = [], NOW - 180 * DAY
+    kept = []
+    start = NOW - 180 * DAY
     for day in range(1, 181):
         name = "former" if case == "renamed schedule" and day <= 30 else "nightly"
-        owner, verified = None if (case, day) == ("one manual backup", 1) else name, (case, day) == ("one drill", 1)
+        owner = None if (case, day) == ("one manual backup", 1) else name
+        verified = (case, day) == ("one drill", 1)
         now = start + day * DAY
         kept.append(BackupFact(id=str(day), finished=now, good=True, physical=True, schedule=owner, verified=verified))
         policy = RetentionPolicy(days=30, schedule=name, window=WINDOW, store_days=store_days, schedules=(name,))

@@ -16,7 +16,8 @@ from matriarch.postgres.lsn import SEGMENT_SIZE, segment_name
 from matriarch.postgres.timeline import Switch, history_file
 
 NOW = datetime(2026, 11, 25, tzinfo=UTC)
-HOUR, DAY = timedelta(hours=1), timedelta(days=1)
+HOUR = timedelta(hours=1)
+DAY = timedelta(days=1)
 
 
 def segment(timeline: int, number: int, age: timedelta = 9 * DAY) -> WalFact:
@@ -49,7 +50,8 @@ def test_only_what_lies_below_every_backup_goes_oldest_first() -> None:
 
 @pytest.mark.parametrize("starts", [(2, 4), (4, 2), (2, 7)])
 def test_the_oldest_backup_in_another_store_keeps_its_wal(starts: tuple[int, ...]) -> None:
-    files, elsewhere = [segment(1, n) for n in range(1, 8)], tuple(n * SEGMENT_SIZE + 40 for n in starts)
+    files = [segment(1, n) for n in range(1, 8)]
+    elsewhere = tuple(n * SEGMENT_SIZE + 40 for n in starts)
     assert plan_wal(archive(*files, backups=(backup(1, 6),), elsewhere=elsewhere), None).gone == names(segment(1, 1))
 
 
@@ -137,7 +139,8 @@ def test_mark_wait_delete() -> None:
     known = archive(segment(1, 1), segment(1, 2), segment(1, 3), backups=(backup(1, 3),))
     plan = plan_wal(known, None)
     assert next_step(plan, None, known).step is Step.MARK
-    young, old = NOW - WAIT + timedelta(seconds=1), NOW - WAIT
+    young = NOW - WAIT + timedelta(seconds=1)
+    old = NOW - WAIT
     assert next_step(plan, Mark(plan.before, young), known).step is Step.WAIT
     assert next_step(plan, Mark(plan.before, old), known).gone == names(segment(1, 1), segment(1, 2))
     # Less was marked than may go by now: only that goes. More was marked than may go now: only what may.
@@ -163,7 +166,8 @@ def worlds(draw: st.DrawFn) -> tuple[Archive, dict[int, tuple[Switch, ...]], lis
         files += [segment(timeline, n) for n in range(first, first + 6) if draw(st.integers(0, 9))]
         if timeline > 1 and draw(st.integers(0, 9)):
             files.append(history(timeline))
-    facts, bases = [], []
+    facts = []
+    bases = []
     for n in range(draw(st.integers(1, 3))):
         timeline = draw(st.integers(1, count))
         first = lines[timeline][-1].lsn if lines[timeline] else SEGMENT_SIZE

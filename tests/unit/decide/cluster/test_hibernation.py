@@ -37,7 +37,8 @@ def instances(w: World, kind: type) -> list[str]:
 @pytest.mark.parametrize(("count", "primary"), [(1, "orders-1"), (2, "orders-1"), (3, "orders-2")])
 def test_the_primary_stops_last_starts_first_and_keeps_its_role(count: int, primary: str) -> None:
     w = hibernating(count, primary=primary)
-    claims, epoch = dict(w.claims), w.lease.epoch
+    claims = dict(w.claims)
+    epoch = w.lease.epoch
     assert w.settle().verdict.reason == "Hibernated"
     assert (w.pods, instances(w, DeletePod)[-1]) == ({}, primary)
 
@@ -67,7 +68,8 @@ def test_replicas_run_until_clients_are_gone_and_all_wal_has_arrived(state: dict
 def test_replicas_start_after_all_if_the_primary_does_not() -> None:
     w = hibernating()
     w.settle()
-    w.desired, w.unready = replace(w.desired, hibernate=False), {"orders-1"}
+    w.desired = replace(w.desired, hibernate=False)
+    w.unready = {"orders-1"}
     assert w.settle(rounds=200).verdict.reason == "Waking"
     assert instances(w, CreatePod) == ["orders-1"]
     w.settle(rounds=200)

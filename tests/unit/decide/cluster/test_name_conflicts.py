@@ -77,7 +77,8 @@ def test_data_that_a_former_resource_left_does_not_make_a_cluster_run() -> None:
 def test_a_cluster_that_runs_does_everything_else() -> None:
     w = running()
     del w.pods["orders-3"], w.claims["orders-3"]
-    app, other = Ref("Secret", "orders-app"), Ref("Secret", "orders-2-tls")
+    app = Ref("Secret", "orders-app")
+    other = Ref("Secret", "orders-2-tls")
     due = CertificatePlan(issue=("orders-2-tls", "orders-backup-tls"))
     facts = replace(
         w.facts(), taken=(BUDGET, app, other), missing=(BUDGET, ACCOUNT), passwords=(app.name,), certificates=due

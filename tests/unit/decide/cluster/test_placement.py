@@ -5,7 +5,8 @@ import pytest
 from matriarch.decide.cluster.facts import ClusterSnapshot, DesiredCluster, Instance, Pod
 from matriarch.decide.cluster.placement import spread_condition
 
-NODE, ZONE = "QuorumOnOneNode", "QuorumInOneZone"
+NODE = "QuorumOnOneNode"
+ZONE = "QuorumInOneZone"
 
 
 @pytest.mark.parametrize(

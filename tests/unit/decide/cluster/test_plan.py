@@ -263,7 +263,8 @@ class TestErasure:
 
     def test_then_the_lease_goes_and_a_new_cluster_begins(self) -> None:
         w = ready(3)
-        w.pods, w.claims = {}, {}
+        w.pods = {}
+        w.claims = {}
         plan = decide(replace(w.facts(), erasing=True), START)
         assert plan.actions == (FinishErasure(),)
         assert plan.memory.system_identifier == ""

@@ -62,7 +62,8 @@ def _happen(w: World, what: str, value: object) -> None:
 def _checked(w: World, stop_after: int | None) -> None:
     """A round that may be cut short; no plan may take away more than one working instance."""
     before = w.facts()
-    serving, streaming = before.serving, before.streaming_voters
+    serving = before.serving
+    streaming = before.streaming_voters
     plan = decide(before, w.now)
     taken = []
     for a in plan.actions:

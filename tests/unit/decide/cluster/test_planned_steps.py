@@ -8,7 +8,8 @@ from matriarch.decide.cluster.actions import BeginSwitchover, DeleteClaim, Delet
 from matriarch.decide.operations.holder import BACKUP, MIGRATION, Operation
 from tests.unit.support.cluster_world import World, names, ready
 
-DEPLOY, NIGHTLY = Operation(MIGRATION, "shop"), Operation(BACKUP, "nightly")
+DEPLOY = Operation(MIGRATION, "shop")
+NIGHTLY = Operation(BACKUP, "nightly")
 
 
 def hold(w, *operations, **facts):
@@ -72,7 +73,8 @@ def test_an_edit_reaches_a_primary_that_does_not_work(fault):
     w = ready(1)
     hold(w, DEPLOY)
     w.agent = lambda name: (agent := World.agent(w, name)) and replace(agent, **fault)
-    w.image, w.unready = "v2", {"orders-1"} if "ready" in fault else set()
+    w.image = "v2"
+    w.unready = {"orders-1"} if "ready" in fault else set()
     w.settle()
     assert w.pods["orders-1"].hash == "v2"
 

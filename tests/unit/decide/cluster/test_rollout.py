@@ -279,7 +279,8 @@ def test_a_node_that_is_gone_for_good_does_not_hold_up_the_others_for_ever() -> 
     assert rollout.step(w.facts(), w.now)[0] == ()
     steps, _ = rollout.step(w.facts(), w.now + rollout.PLACED_WITHIN)
     assert [a.instance for a in steps if isinstance(a, DeletePod)] == ["orders-2"]
-    w.image, w.pending = "v1", {"orders-2": {"shared_buffers": ("100", "200")}}
+    w.image = "v1"
+    w.pending = {"orders-2": {"shared_buffers": ("100", "200")}}
     assert rollout.step(w.facts(), w.now)[0] == [RestartPostgres("orders-2", in_place=False)], "it keeps its node"
 
 
@@ -367,7 +368,8 @@ def test_one_that_does_not_come_up_with_new_parameters_is_the_only_one() -> None
 def test_a_corrected_spec_brings_the_first_primary(count: int) -> None:
     """A mistyped image, a class of nodes that does not exist: nobody led yet, and there is nothing to take away."""
     w = world(count)
-    w.image, w.stuck = "mistyped", {"mistyped"}
+    w.image = "mistyped"
+    w.stuck = {"mistyped"}
     for _ in range(5):
         w.reconcile()
         w.tick()
@@ -414,7 +416,8 @@ def test_a_killed_instance_does_not_wait_for_the_kubelet(
             },
         }
     )  # fmt: skip
-    w.pods["orders-2"], w.unready = found, {"orders-2"}
+    w.pods["orders-2"] = found
+    w.unready = {"orders-2"}
     taken = [a.instance for a in rollout.replace_broken_pods(w.facts(), w.now) if isinstance(a, DeletePod)]
     assert taken == (["orders-2"] if replaced else [])
     w.pods["orders-1"] = replace(found, uid="1")  # nobody leads now, and a new Pod may find no node

@@ -16,7 +16,8 @@ def _leaves_with_replaced_data() -> World:
     """orders-3 is to go, and its volume has what a Restore in place replaced."""
     w = ready(3)
     assert w.lease is not None
-    w.lease, w.kept = replace(w.lease, replaced=("6",)), {"orders-3"}
+    w.lease = replace(w.lease, replaced=("6",))
+    w.kept = {"orders-3"}
     w.desired = replace(w.desired, instances=names(2))
     return w
 

@@ -148,7 +148,8 @@ def test_an_impossible_edit_touches_nothing_and_can_be_reverted(count, edit, rep
     ],
 )
 def test_old_volumes_stay_while_they_hold_more_than_the_new_ones(reports):
-    w, healthy = running(), {name: {"archive": Archive()} for name in names(3)}
+    w = running()
+    healthy = {name: {"archive": Archive()} for name in names(3)}
     w.reports = healthy | reports
     w.edit(storage_class="fast", archives=True)
     assert w.settle(30).verdict.reason == "ReplacingVolumes"
@@ -174,7 +175,8 @@ def test_nothing_else_starts_a_replacement(cause):
     match cause:
         case "upgrade":  # the spec already differed, and the earlier release saved no state
             w.edit(storage_class="fast", storage=SIZE // 2)
-            w.memory, w.image = replace(w.memory, storage=None), "v2"
+            w.memory = replace(w.memory, storage=None)
+            w.image = "v2"
         case "default class":
             w.claims["orders-3"] = replace(w.claims["orders-3"], storage_class="fast")
             w.default_class = "fast"

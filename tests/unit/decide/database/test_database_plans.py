@@ -25,7 +25,8 @@ from matriarch.decide.database.row_security import plan_row_security
 from matriarch.decide.database.server import plan_server
 from matriarch.postgres.managed_objects import AUDIT_OWNER, AUDIT_WRITER, INIT_MARK, owner_login
 
-NOTES, OTHER = TableName.parse("notes"), TableName.parse("other")
+NOTES = TableName.parse("notes")
+OTHER = TableName.parse("other")
 DESIRED = DesiredDatabase("shop", "app", "app")
 ORDINARY = Role(login=True, superuser=False)
 SERVER = ServerFacts(
@@ -137,7 +138,8 @@ def test_the_database_and_the_roles_that_it_needs(desired, exists, expected):
 
 @pytest.mark.parametrize("drift", [{"login": False}, {"superuser": True}, {"member_of": ("ann", "admin")}])
 def test_the_login_for_the_owners_sql_has_only_the_owners_privileges(drift):
-    name, correct = owner_login("ann"), replace(ORDINARY, member_of=("ann",))
+    name = owner_login("ann")
+    correct = replace(ORDINARY, member_of=("ann",))
 
     def plan(role):
         return plan_server(replace(DESIRED, init_sql="SELECT"), replace(SERVER, roles={**SERVER.roles, name: role}))

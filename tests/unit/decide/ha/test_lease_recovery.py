@@ -140,7 +140,8 @@ class Herd:
         self.known[member] = self.lease
 
     def step(self) -> None:
-        lease, holder = self.lease, self.lease.holder
+        lease = self.lease
+        holder = self.lease.holder
         assert holder is not None
         match self.random.choice(("see", "see", "elect", "reclaim", "change", "change")):
             case "see":

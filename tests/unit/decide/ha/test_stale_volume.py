@@ -14,7 +14,8 @@ from matriarch.decide.ha.stale_volume import VolumeFacts, stale_reason
 from matriarch.postgres.lsn import SEGMENT_SIZE, segment_name
 from matriarch.postgres.timeline import Switch, WalPosition
 
-A, B = Member("orders-1", "a"), Member("orders-2", "b")
+A = Member("orders-1", "a")
+B = Member("orders-2", "b")
 LEASE = LeaseState(
     epoch=5, holder=A, bootstrap="orders-1", mode="quorum", voters=(B,), k=1, lineage=(Switch(3, 1, 100),), claimed=3,
     wal=WalPosition(3, 900),

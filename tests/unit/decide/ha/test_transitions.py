@@ -56,7 +56,8 @@ class Herd:
 
     def note(self, member: Member, event: str) -> None:
         seen = LeaseSnapshot.of(self.known[member])
-        before, self.noted[member] = self.noted[member], self.role[member]
+        before = self.noted[member]
+        self.noted[member] = self.role[member]
         self.count[member] = 1 if event == "start" else self.count[member] + 1
         self.logs.append(
             LoggedTransition(
@@ -145,7 +146,8 @@ class Herd:
         self.promise(holder, self.lease.epoch)
 
     def lead(self) -> None:
-        holder, lease = self.lease.holder, self.lease
+        holder = self.lease.holder
+        lease = self.lease
         assert holder is not None
         if self.known[holder] != lease or self.promised[holder] > lease.epoch or self.fenced[holder] >= lease.epoch:
             return
@@ -160,7 +162,8 @@ class Herd:
             self.note(holder, "start-primary")
 
     def change(self) -> None:
-        lease, holder = self.lease, self.lease.holder
+        lease = self.lease
+        holder = self.lease.holder
         assert holder is not None
         if self.role[holder] != "primary" or self.known[holder] != lease:
             return
@@ -199,11 +202,13 @@ class Herd:
             self.note(member, "attach")
 
     def hand(self) -> None:
-        lease, holder = self.lease, self.lease.holder
+        lease = self.lease
+        holder = self.lease.holder
         assert holder is not None
         if self.role[holder] != "primary" or self.known[holder] != lease or not lease.voters:
             return
-        self.role[holder], self.fenced[holder] = "stopped", lease.epoch
+        self.role[holder] = "stopped"
+        self.fenced[holder] = lease.epoch
         self.note(holder, "fence")
         heir = self.random.choice(lease.voters)
         self.swap(holder, lease_changes.set_switchover_target(lease, heir, CleanStop(lease.claimed, 7)))
@@ -411,7 +416,9 @@ def test_versions_that_begin_again_are_no_broken_rule(seed: int, data: st.DataOb
 
 def unpromised(lines: list[LoggedTransition], epoch: int) -> list[LoggedTransition]:
     """The same history, had nobody promised this epoch."""
-    found, promised, count = [], dict.fromkeys(map(str, MEMBERS), 0), dict.fromkeys(map(str, MEMBERS), 0)
+    found = []
+    promised = dict.fromkeys(map(str, MEMBERS), 0)
+    count = dict.fromkeys(map(str, MEMBERS), 0)
     for x in lines:
         if x.promised == epoch and x.event == "promise":
             continue

@@ -349,7 +349,8 @@ def test_a_delayed_replica_never_votes() -> None:
 
 def test_preferred_waits_for_as_many_as_are_there_and_for_all_when_they_are_back() -> None:
     """A drained primary handed over to A: B is away for a minute, and C streams."""
-    lease, seen = state(k=2), []
+    lease = state(k=2)
+    seen = []
     for streaming, away in (((C,), DEGRADE_AFTER), ((C,), REMOVE_AFTER), ((B, C), 0), ((B, C), 0), ((B, C), 0)):
         change = next_change(lease, TWO_OF_THREE, stream(*streaming), {B: away})
         if change is not None:
@@ -360,7 +361,9 @@ def test_preferred_waits_for_as_many_as_are_there_and_for_all_when_they_are_back
 
 
 def test_preferred_counts_on_each_replica_that_comes() -> None:
-    lease, wish, seen = ALONE, DesiredQuorum(NAMES[:4], 3, required=False), []
+    lease = ALONE
+    wish = DesiredQuorum(NAMES[:4], 3, required=False)
+    seen = []
     for streaming in ((B,), (B,), (B, C), (B, C), (B, C), (B, C, D), (B, C, D), (B, C, D)):
         change = next_change(lease, wish, stream(*streaming), {})
         if change is not None:

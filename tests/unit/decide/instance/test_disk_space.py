@@ -24,7 +24,8 @@ def test_the_limits_leave_each_other_room_on_every_volume(total: int) -> None:
 def test_writes_stop_when_full_and_go_on_only_with_room_to_spare(total: int, shares: list[float]) -> None:
     now = Space()
     for share in shares:
-        before, now = now, update_space(now, total, int(total * share), disk_space.ballast(total))
+        before = now
+        now = update_space(now, total, int(total * share), disk_space.ballast(total))
         if now.free_bytes < disk_space.full_below(total):
             assert now.writes_stopped
         if now.free_bytes >= disk_space.enough_above(total):

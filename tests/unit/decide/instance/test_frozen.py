@@ -29,7 +29,10 @@ class Postmaster(FakeServer):
     """`ran` says at each instant (ns) how often it had run, with its pid."""
 
     def __init__(self, ran: Callable[[int], Turns], *, listens: bool = True) -> None:
-        self.now, self.knocks, self._ran, self._listens = 0, 0, ran, listens
+        self.now = 0
+        self.knocks = 0
+        self._ran = ran
+        self._listens = listens
 
     def context_switches(self) -> Turns:
         return self._ran(self.now)
@@ -48,7 +51,8 @@ class Postmaster(FakeServer):
         return said
 
 
-STOPPED, AGAIN = 62 * SECOND, 100 * SECOND
+STOPPED = 62 * SECOND
+AGAIN = 100 * SECOND
 
 
 def stopped(now: int) -> Turns:
@@ -101,7 +105,8 @@ async def test_readers_are_led_elsewhere_until_it_says_otherwise(monkeypatch: py
     now = 1000 * SECOND
     for module in (instance, upstream):
         monkeypatch.setattr(module, "boottime", lambda: now)
-    nothing, peers = AsyncMock(return_value=[]), _Peers()
+    nothing = AsyncMock(return_value=[])
+    peers = _Peers()
     peers.says = {"lets_in": True}
     server = FakeServer(
         member_slots=nothing, replication=nothing, oldest_wal_lsn=AsyncMock(return_value=0), has_tablespaces=nothing
@@ -119,7 +124,8 @@ async def test_readers_are_led_elsewhere_until_it_says_otherwise(monkeypatch: py
         volume=VolumeState(),
     )
     holder.is_frozen = lambda name: instance.Instance.is_frozen(holder, name)
-    readers, streams = ReadableReplicas(holder), (_sender("orders-2"), _sender("orders-3"))
+    readers = ReadableReplicas(holder)
+    streams = (_sender("orders-2"), _sender("orders-3"))
     await _told(readers, *streams)
     assert readers.readable(streams) == {"orders-2", "orders-3"}
     for ends in ("it says so", "it is silent"):

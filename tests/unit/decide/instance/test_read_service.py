@@ -9,7 +9,9 @@ from hypothesis import strategies as st
 from matriarch.decide.instance.routing import PUT_OFF, SECOND, Joined, read_endpoints
 
 T = 1000 * SECOND
-ONE, TWO, ALL = frozenset("a"), frozenset("ab"), frozenset("abc")
+ONE = frozenset("a")
+TWO = frozenset("ab")
+ALL = frozenset("abc")
 
 
 @pytest.mark.parametrize(
@@ -37,7 +39,8 @@ SETS = st.frozensets(st.sampled_from("abcd")).map(lambda s: s | {"a"})
 
 @given(st.lists(st.tuples(SETS, st.booleans(), st.integers(1, 3 * SECOND)), min_size=1, max_size=30))
 def test_nobody_who_is_gone_is_led_to_and_nobody_waits_for_long(rounds: list[tuple[frozenset[str], bool, int]]) -> None:
-    now, state = T, None
+    now = T
+    state = None
     there_since: dict[str, int] = {}
     for wanted, busy, passes in rounds:
         now += passes

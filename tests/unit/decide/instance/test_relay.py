@@ -117,7 +117,9 @@ def _seconds_until_back(way: RelayState, now: int) -> tuple[RelayState, int]:
 
 
 def test_who_fails_again_and_again_is_gone_back_to_ever_later_within_a_bound() -> None:
-    way, now, waited = BY_RELAY, START, []
+    way = BY_RELAY
+    now = START
+    waited = []
     for _ in range(8):
         way = update_relay_state(way, replace(LOOK, now=now, silent_since=now - PATIENCE))
         assert way.relay is None

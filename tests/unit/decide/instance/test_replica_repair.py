@@ -113,7 +113,10 @@ def test_diagnosis(what: str, signs: StandbyObservation, ailment: str | None) ->
 
 @pytest.mark.parametrize("ailment", LADDERS)
 def test_remedies_go_from_light_to_heavy_each_once_and_get_their_time(ailment: replica_repair.Fault) -> None:
-    found, case, now, begun = Diagnosis(ailment, "why"), RepairHistory(), 1e9, []
+    found = Diagnosis(ailment, "why")
+    case = RepairHistory()
+    now = 1e9
+    begun = []
     for _ in range(40):
         treatment = choose_repair(found, case, replace(WELL, frozen_since=_ago(20)), now)
         if treatment.repair != "wait":
@@ -139,7 +142,8 @@ def test_each_raise_on_the_primary_is_answered_with_a_restart() -> None:
     found = diagnose(signs)
     assert found is not None
     assert found.why == "its replay is paused because the primary has a higher max_connections"
-    case, now = RepairHistory(), 1e9
+    case = RepairHistory()
+    now = 1e9
     for _ in range(4):
         assert choose_repair(found, case, signs, now).repair == "restart"
         case = replica_repair.record_repair(case, found, "restart", now)
@@ -150,7 +154,8 @@ def test_each_raise_on_the_primary_is_answered_with_a_restart() -> None:
 
 def test_a_standby_that_crashes_is_started_with_growing_pauses_until_it_is_a_loop() -> None:
     ends: list[int] = []
-    now, gaps = NOW, []
+    now = NOW
+    gaps = []
     while (found := diagnose(replace(WELL, now=now, server="stopped", crashes=tuple(ends)))) is None:
         pause = replica_repair.start_pause(ends, now)
         gaps.append(pause / SECOND)
@@ -162,7 +167,8 @@ def test_a_standby_that_crashes_is_started_with_growing_pauses_until_it_is_a_loo
 
 
 def test_one_that_takes_no_connections_gets_a_moment_and_each_time_the_same() -> None:
-    found, case = Diagnosis("NoConnections", ""), RepairHistory()
+    found = Diagnosis("NoConnections", "")
+    case = RepairHistory()
     assert choose_repair(found, case, replace(WELL, frozen_since=_ago(19)), 1e9).repair == "wait"
     for _ in range(2):
         assert choose_repair(found, case, replace(WELL, frozen_since=_ago(20)), 1e9).repair == "carry-on"
@@ -187,7 +193,9 @@ def test_who_was_well_for_long_begins_anew_but_copies_are_remembered() -> None:
 
 
 def test_copies_have_pauses_and_a_limit_a_day() -> None:
-    case, now, made = RepairHistory(), 1e9, []
+    case = RepairHistory()
+    now = 1e9
+    made = []
     while now < 1e9 + 3 * replica_repair.DAY:
         if replica_repair.clone_pause(case, now) == 0:
             made.append(now - 1e9)
@@ -215,7 +223,9 @@ def test_a_clock_that_was_ahead_holds_nothing_up() -> None:
 
 
 def test_copies_that_fail_are_tried_with_growing_pauses_and_do_not_count_as_made() -> None:
-    case, now, tries = RepairHistory(), 1e9, []
+    case = RepairHistory()
+    now = 1e9
+    tries = []
     for _ in range(9):
         now += replica_repair.clone_pause(case, now)
         tries.append(now)
@@ -255,10 +265,8 @@ def test_nor_is_it_restarted_while_it_acknowledges(ailment: replica_repair.Fault
 
 def test_a_voter_that_the_primary_cannot_give_up_is_not_stopped_for_a_copy() -> None:
     """It would stand still for a minute, again and again, while commits wait."""
-    case, ill = (
-        RepairHistory("NoStream", ("attach", "restart-receiver", "restart"), 1.0),
-        replace(WELL, no_stream_since=_ago(300)),
-    )
+    case = RepairHistory("NoStream", ("attach", "restart-receiver", "restart"), 1.0)
+    ill = replace(WELL, no_stream_since=_ago(300))
     alone = replace(ill, other_voters=1, source=replace(SOURCE, others=0))
     assert choose_repair(Diagnosis("NoStream", ""), case, alone, 1e9).repair == "wait"
     assert choose_repair(Diagnosis("NoStream", ""), case, replace(alone, source=SOURCE), 1e9).repair == "clone"

@@ -85,7 +85,8 @@ def test_a_mistyped_request_runs_nothing_and_does_not_stop_the_schedule():
 
 
 def test_a_window_is_missed_once_it_has_closed_without_a_run():
-    long_ago, yesterday = OPEN - timedelta(days=9), date(2026, 6, 2)
+    long_ago = OPEN - timedelta(days=9)
+    yesterday = date(2026, 6, 2)
     assert missed_window(WINDOW, OPEN, long_ago, yesterday) is None
     assert missed_window(WINDOW, CLOSED, long_ago, yesterday) == date(2026, 6, 3)
     assert missed_window(WINDOW, CLOSED, OPEN, None) is None  # It was created after the window had opened.
@@ -98,7 +99,8 @@ def test_daily_reports_do_not_displace_the_last_audit():
 @pytest.fixture
 def held(monkeypatch):
     """A ready cluster whose Pods are outdated while the window is closed."""
-    world, facts = ready(3), World.facts
+    world = ready(3)
+    facts = World.facts
     monkeypatch.setattr(World, "facts", lambda self: replace(facts(self), restarts_held_until=CLOSED))
     world.image = "v2"
     world.log.clear()

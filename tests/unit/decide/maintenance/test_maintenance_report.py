@@ -106,7 +106,8 @@ def test_a_drill_is_requested_once_and_only_if_none_passed_lately():
 
 
 def test_errors_are_not_extrapolated_over_time_that_was_not_observed():
-    store, now = HistoryStore(), 100 * DAY + 5000
+    store = HistoryStore()
+    now = 100 * DAY + 5000
     for age, errors in ((30, 0), (20, 20), (10, 1)):
         store.record_metrics(MetricPoint(now - age, "db-1", errors_per_second=errors / 10, errors=errors))
     young = Insights(report=Report(now, "postgresql", 30), history=store.metrics(31 * DAY, now), primary="db-1")
@@ -115,7 +116,8 @@ def test_errors_are_not_extrapolated_over_time_that_was_not_observed():
 
 
 def test_a_review_shows_a_check_that_could_not_run():
-    healthy, check = insights(lambda _: {}), SkippedCheck("indexes", "index advice", "permission denied")
+    healthy = insights(lambda _: {})
+    check = SkippedCheck("indexes", "index advice", "permission denied")
     partial = replace(healthy, report=replace(healthy.report, skipped=(check,)))
     result = review("index-review", partial)
     assert (result.outcome, result.lines.count(check.note)) == ("skipped", 1)

@@ -68,6 +68,7 @@ def test_an_unknown_time_zone_is_refused(zone):
 )
 def test_there_is_one_opening_per_day(now, zone, hour):
     window = parse_window(f"{hour}:15", 2, zone)
-    latest, following = latest_opening(window, now), next_opening(window, now)
+    latest = latest_opening(window, now)
+    following = next_opening(window, now)
     assert latest.start <= now < following.start
     assert following.day - latest.day == timedelta(days=1)

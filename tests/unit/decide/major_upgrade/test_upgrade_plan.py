@@ -35,7 +35,8 @@ def facts(step=None, *, ago=0, **changes):
 
 
 def test_the_main_path_stops_only_after_the_rehearsal_and_commits_only_after_the_job():
-    state, actions = facts(primary_has_pod=True), []
+    state = facts(primary_has_pod=True)
+    actions = []
     effects = {
         Action.CREATE_JOB: {"job": SUCCEEDED},
         Action.CREATE_BACKUP: {"backup": backup(phase="Complete")},

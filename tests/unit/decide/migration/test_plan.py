@@ -39,7 +39,8 @@ class Model:
         return cls(MigrationFacts(now=START, uid="u", revision="a", **spec), outcomes or {}, pending, backup, restore)
 
     def observe(self):
-        facts, run = self.facts, self.facts.run
+        facts = self.facts
+        run = self.facts.run
         workload = Workload(
             kind="Deployment", name="shop", replicas=self.replicas, there=self.replicas, stopped_by="u" * self.stopped
         )
@@ -83,10 +84,12 @@ class Model:
             self.created.add((run.number, name))
             self.log.append(name.title())
         elif plan.action is Action.STOP_APPLICATION:
-            self.replicas, self.stopped = 0, True
+            self.replicas = 0
+            self.stopped = True
             self.log.append("Stop")
         elif plan.action is Action.START_APPLICATION:
-            self.replicas, self.stopped = 2, False
+            self.replicas = 2
+            self.stopped = False
             self.log.append("Start")
         self.facts = replace(self.facts, run=run, now=facts.now + timedelta(minutes=1))
         return plan
@@ -164,7 +167,8 @@ def test_an_application_that_was_scaled_up_even_briefly_is_not_restored_over():
     model = Model.of({Step.DEPLOY: "stuck"}, **RESTORING).until("Deploy")
     model.replicas = 1
     model.step()
-    model.replicas, model.outcomes = 0, {Step.DEPLOY: "failed"}
+    model.replicas = 0
+    model.outcomes = {Step.DEPLOY: "failed"}
     assert model.finish() == "Boom"
     assert "Restore" not in model.log
 
@@ -179,7 +183,8 @@ def test_an_application_that_is_scaled_up_before_the_deploy_stops_the_run():
 def test_after_a_restore_by_hand_nothing_is_deployed_until_a_retry():
     model = Model.of()
     model.finish()
-    model.pending, model.log = 2, []
+    model.pending = 2
+    model.log = []
     model.change(restored_at=model.facts.now)
     assert (model.finish(), model.finish(), model.log) == ("DatabaseRestored", "DatabaseRestored", ["Check"])
     model.change(revision="retry")

@@ -20,7 +20,8 @@ from matriarch.decide.ha.member import Member
 from matriarch.decide.replica_cluster.following import bootstrapped, initial
 
 NOW = datetime(2026, 1, 1, tzinfo=UTC)
-A, B = Member("dr-1", "a"), Member("dr-2", "b")
+A = Member("dr-1", "a")
+B = Member("dr-2", "b")
 FOLLOWS = bootstrapped(initial("dr-1"), A, "7", (), "n")
 STREAMS = Site(streaming=True)
 

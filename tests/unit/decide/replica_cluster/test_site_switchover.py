@@ -81,7 +81,8 @@ class World:
     def read(self, site: Site) -> None:
         """What a watch or a read brings, and the copy on the volume, which may be lost with the process before."""
         if site.api:
-            site.known, site.fresh = site.lease, True
+            site.known = site.lease
+            site.fresh = True
             if self.random.random() < 0.8:
                 site.copy = site.lease
 
@@ -134,7 +135,8 @@ class World:
             case "start-primary":
                 site.server = "primary"
             case "start-standby":
-                site.server, site.data = "standby", "standby"
+                site.server = "standby"
+                site.data = "standby"
             case "promote" if lease.promoting is not None and lease.promoting.timeline <= site.timeline:
                 # Promoted before, and started as a standby since, by a copy of the Lease of before the promotion.
                 self.swap(site, site.version, claimed_again(site.lease, lease.holder, site.position))  # type: ignore[arg-type]
@@ -143,7 +145,8 @@ class World:
             case "promote":
                 assert lease.promoting is not None
                 site.line = (*site.line, Switch(lease.promoting.timeline, site.timeline, len(site.wal)))
-                site.server, site.data = "primary", "primary"
+                site.server = "primary"
+                site.data = "primary"
             case "depose":
                 site.server = "stopped"
             case "follow-source":
@@ -165,7 +168,8 @@ class World:
         yield
         site.fenced = epoch
         yield
-        base, state = site.version, site.lease
+        base = site.version
+        state = site.lease
         if not site.api or state.epoch != epoch:
             return
         self.serial += 1

@@ -31,8 +31,11 @@ def archive(*segments: tuple[int, range], histories: dict[int, tuple[Switch, ...
     return Archive(histories=histories or {}, segments=stored)
 
 
-A, B, C = base("a", 2, 800), base("b", 5, 900), base("c", 8, 1000)
-OLD_A, OLD_B = replace(A, next_xid=None), replace(B, next_xid=None)
+A = base("a", 2, 800)
+B = base("b", 5, 900)
+C = base("c", 8, 1000)
+OLD_A = replace(A, next_xid=None)
+OLD_B = replace(B, next_xid=None)
 WHOLE = archive((1, range(2, 10)))
 NOT_YET = archive((1, range(2, 8)))  # the segment in which the newest ended
 HOLE = archive((1, range(2, 4)), (1, range(5, 10)))  # between a and b

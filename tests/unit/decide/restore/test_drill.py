@@ -31,7 +31,9 @@ from matriarch.decide.restore.drill import (
 from matriarch.decide.verdict import Readiness, Verdict
 from tests.unit.support.backups_namespace import SYSTEM, Namespace, backup, cluster, schedule
 
-DAY, HOUR, MINUTE = timedelta(days=1), timedelta(hours=1), timedelta(minutes=1)
+DAY = timedelta(days=1)
+HOUR = timedelta(hours=1)
+MINUTE = timedelta(minutes=1)
 FIVE = datetime(2026, 3, 10, 5, tzinfo=UTC)
 """A morning on which a daily drill is due."""
 SINCE = FIVE - 3 * DAY
@@ -216,7 +218,8 @@ def test_over_a_life_there_is_one_drill_for_a_time_and_one_at_work(
     steps: list[tuple[int, bool, bool]], good: bool
 ) -> None:
     """Each step: minutes that pass, whether the controller dies before it makes the Job, whether the Job is over."""
-    now, state = SINCE, facts(SINCE, newest=GOOD if good else None)
+    now = SINCE
+    state = facts(SINCE, newest=GOOD if good else None)
     jobs: list[datetime | None] = []
     times: list[datetime] = []
     for minutes, dies, over in steps:
@@ -314,7 +317,8 @@ async def test_a_failed_drill_is_forgotten_when_drills_are_given_up_but_one_by_h
 async def test_what_the_cluster_archives_says_nothing_of_the_archive_before_a_restore_in_place(
     system: str, reaches: str | None, behind: int | None
 ) -> None:
-    files, archiving = backup(1, folder=f"prod/orders-{system}"), cluster(walArchive={"store": "near"})
+    files = backup(1, folder=f"prod/orders-{system}")
+    archiving = cluster(walArchive={"store": "near"})
     files["spec"]["method"] = "physical"
     archiving["status"] |= {
         "walArchive": {"lastLsn": "0/5000000", "pending": 1, "oldestPendingSeconds": 7},

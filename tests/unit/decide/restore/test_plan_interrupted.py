@@ -108,7 +108,9 @@ class World:
         if dies_after_status:
             return
         if plan.make_job and (self.job is None or self.job_step is not plan.make_job):
-            self.job, self.job_step, self.result = JobState.ACTIVE, plan.make_job, None
+            self.job = JobState.ACTIVE
+            self.job_step = plan.make_job
+            self.result = None
             self.suspended = plan.make_job is Step.RESTORE and self.mode not in REPEATED
         if plan.resume_job:
             self.suspended = False
@@ -150,11 +152,14 @@ class World:
                 if self.mode.in_place:
                     self.wrote_unsaved |= not self.closed or self.shop.there > 0
                     self.safety_at_load &= self.safety == BackupOutcome(phase=Phase.COMPLETE)
-            self.job, self.result = JobState.SUCCEEDED, OK
+            self.job = JobState.SUCCEEDED
+            self.result = OK
         elif event == "job fails" and self.job is JobState.ACTIVE and not self.suspended:
-            self.job, self.result = JobState.FAILED, WRONG_KEY
+            self.job = JobState.FAILED
+            self.result = WRONG_KEY
         elif event == "job deleted":
-            self.job, self.result = None, None
+            self.job = None
+            self.result = None
         elif event == "cluster ready" and self.mode is Mode.REPLACE:
             if self.hold == SUSPENDED:
                 self.pods = self.pods[1:]

@@ -8,7 +8,8 @@ from matriarch.decide.role.facts import Credentials, DatabaseCatalog, DesiredRol
 from matriarch.decide.role.privileges import missing_objects, privilege_changes
 
 ROLE = DesiredRole(name="r", database="app", attributes={})
-SCHEMA, TABLE = Target("SCHEMA", "s"), Target("TABLE", "s", "t")
+SCHEMA = Target("SCHEMA", "s")
+TABLE = Target("TABLE", "s", "t")
 CATALOG = DatabaseCatalog(
     owner="app",
     may_connect=frozenset(),

@@ -45,7 +45,8 @@ def test_a_default_cluster_with_the_sample_policies_passes():
     assert (result.findings, result.not_checked) == ((), ())
 
 
-MISSING, OPEN = [("missing-network-policy", "orders")], [("open-network-policy", "own")]
+MISSING = [("missing-network-policy", "orders")]
+OPEN = [("open-network-policy", "own")]
 
 
 @pytest.mark.parametrize(

@@ -4,7 +4,8 @@ import pytest
 
 from matriarch.decide.site.external_dns import hostname_patch
 
-CURRENT, EARLIER = "external-dns.kubernetes.io/hostname", "external-dns.alpha.kubernetes.io/hostname"
+CURRENT = "external-dns.kubernetes.io/hostname"
+EARLIER = "external-dns.alpha.kubernetes.io/hostname"
 
 
 @pytest.mark.parametrize(

@@ -30,7 +30,8 @@ SILENT = replace(east(), answers=False, cluster=None)
 
 
 def plan(planner: Planner, cluster: Cluster | None, peer: Peer | None, **options: Any) -> Plan:
-    now, services = datetime(2026, 3, 1, tzinfo=UTC), frozenset({"orders-rw"})
+    now = datetime(2026, 3, 1, tzinfo=UTC)
+    services = frozenset({"orders-rw"})
     diagnosis = Diagnosis(now=now, cluster=cluster, peer=peer, routed_services=services)
     return planner(Request(cluster="orders", scenario=Scenario.SITE, **options), diagnosis)
 

@@ -7,7 +7,8 @@ SEGMENT = "00000002000000000000000A"
 
 
 def test_a_removed_member_joins_again_only_once_its_cluster_is_gone():
-    states, wanted = {"w1": "Active", "w2": "Removed"}, wanted_members("multi-primary", 2)
+    states = {"w1": "Active", "w2": "Removed"}
+    wanted = wanted_members("multi-primary", 2)
     assert next_states(states, wanted, frozenset(states), engine_chosen=True)["w2"] == "Removed"
     assert next_states(states, wanted, frozenset({"w1"}), engine_chosen=True)["w2"] == "Joining"
 

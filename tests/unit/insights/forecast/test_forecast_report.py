@@ -62,7 +62,8 @@ def test_transaction_ids_run_out_only_if_autovacuum_is_overdue(age, expected):
 
 
 def test_a_peer_copies_the_history_of_sequences(request):
-    source, peer = HistoryStore(), HistoryStore()
+    source = HistoryStore()
+    peer = HistoryStore()
     request.addfinalizer(source.close)
     request.addfinalizer(peer.close)
     source.record_limits("orders-1", NOW, Limits(97, 200_000_000))

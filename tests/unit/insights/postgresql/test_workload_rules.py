@@ -77,6 +77,7 @@ def test_unused_indexes(index: Index, first_seen: float, used_on_former_primary:
 
 
 def test_slow_queries_on_one_table_have_different_titles() -> None:
-    slow, texts = counters(3, 500), (SELECT, f"{SELECT} AND c", "DELETE FROM t")
+    slow = counters(3, 500)
+    texts = (SELECT, f"{SELECT} AND c", "DELETE FROM t")
     findings = query_findings([Statement("app", str(n), "app", text, slow, slow) for n, text in enumerate(texts)], [])
     assert len({finding.title for finding in findings}) == len(texts)

@@ -122,7 +122,8 @@ def test_a_public_key_makes_a_bundle_without_a_key(tmp_path: Path, store: LocalD
 def test_a_pair_is_made_once_and_never_written_over(tmp_path: Path) -> None:
     words = ["keys", "make", "--private", str(tmp_path / "a"), "--public", str(tmp_path / "b")]
     assert CliRunner().invoke(app, words).exit_code == 0
-    private, public = Kek.read(tmp_path / "a"), Kek.read(tmp_path / "b")
+    private = Kek.read(tmp_path / "a")
+    public = Kek.read(tmp_path / "b")
     assert isinstance(private, PrivateKey)
     assert private.public == public
     assert (tmp_path / "a").stat().st_mode & 0o777 == 0o600

@@ -166,7 +166,8 @@ VECTORS = json.loads((Path(__file__).parent / "backup_format_vectors.json").read
 @pytest.mark.parametrize("vector", VECTORS, ids=[v["name"] for v in VECTORS])
 def test_vectors(vector: dict[str, object]) -> None:
     """Committed bytes: a change of the format must be a new version, never a new meaning of the old one."""
-    kek, dek = Kek.of(bytes.fromhex(str(vector["kek"]))), Dek(bytes.fromhex(str(vector["dek"])), str(vector["dek_id"]))
+    kek = Kek.of(bytes.fromhex(str(vector["kek"])))
+    dek = Dek(bytes.fromhex(str(vector["dek"])), str(vector["dek_id"]))
     plain = bytes.fromhex(str(vector["plain_seed"])) * int(str(vector["plain_repeat"]))
     stored = bytes.fromhex(str(vector["object"]))
     assert opened([stored], Opener(keys=[kek])) == plain

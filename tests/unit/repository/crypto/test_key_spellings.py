@@ -19,7 +19,8 @@ DECRYPTOR = runpy.run_path(str(PROJECT / "docs/recovery/matriarch-decrypt.py"))
 
 
 def files(line):
-    endings, encodings = ("", "\n", "\r\n", "\r"), ("utf-8", "utf-8-sig", "utf-16")
+    endings = ("", "\n", "\r\n", "\r")
+    encodings = ("utf-8", "utf-8-sig", "utf-16")
     return [(line + ending).encode(encoding) for ending in endings for encoding in encodings]
 
 

@@ -37,7 +37,8 @@ def test_what_is_no_key_is_not_quoted(text: bytes) -> None:
 
 
 def test_a_folder_of_keys_has_the_named_one_first_and_earlier_ones_as_far_as_they_are_there(tmp_path: Path) -> None:
-    now, old = Kek.generate(), Kek.generate()
+    now = Kek.generate()
+    old = Kek.generate()
     (tmp_path / "key.1").write_bytes(b"spoilt")
     (tmp_path / "key.2").write_bytes(old.secret)
     (tmp_path / "other").write_bytes(old.secret)
@@ -51,7 +52,9 @@ def test_a_folder_of_keys_has_the_named_one_first_and_earlier_ones_as_far_as_the
 
 @given(secrets, secrets)
 def test_slots(one: bytes, two: bytes) -> None:
-    first, second, dek = Kek.of(one), Kek.of(two), Dek.generate()
+    first = Kek.of(one)
+    second = Kek.of(two)
+    dek = Dek.generate()
     slots = [first.wrap(dek)]
     assert open_slots(dek.id, slots, [second, first], what="it") == dek
     if one != two:
@@ -64,7 +67,8 @@ def test_slots(one: bytes, two: bytes) -> None:
 
 
 def test_a_slot_belongs_to_its_data_key_and_to_its_key() -> None:
-    kek, dek = Kek.generate(), Dek.generate()
+    kek = Kek.generate()
+    dek = Dek.generate()
     slot = kek.wrap(dek)
     for name in ("nonce", "wrapped"):
         altered = {**slot, name: f"{int(slot[name][0], 16) ^ 1:x}" + slot[name][1:]}
@@ -78,6 +82,7 @@ def test_a_slot_belongs_to_its_data_key_and_to_its_key() -> None:
 
 
 def test_unknown_slots_are_passed_over() -> None:
-    kek, dek = Kek.generate(), Dek.generate()
+    kek = Kek.generate()
+    dek = Dek.generate()
     odd = [{"alg": "X25519", "kek": kek.id}, {"kek": 3}, "text", kek.wrap(dek)]
     assert open_slots(dek.id, odd, [kek], what="it") == dek  # type: ignore[arg-type]  # what a later version might write

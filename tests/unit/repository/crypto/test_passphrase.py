@@ -74,7 +74,8 @@ def test_bad_keys_are_refused_without_quoting_them(content: bytes) -> None:
 def test_slots_of_one_passphrase_share_nothing_that_depends_on_it(derivations: list[dict[str, object]]) -> None:
     key = parse(LINE)
     assert (key.id, key.label, derivations) == (parse(LINE).id, "passphrase", [])
-    first, second = key.wrap(DEK), parse(LINE).wrap(DEK)
+    first = key.wrap(DEK)
+    second = parse(LINE).wrap(DEK)
     assert {name for name in first if first[name] == second[name]} == {"alg", "kdf", "n", "r", "p"}
     assert key.id not in json.dumps(first)
     assert "kettle" not in repr(key)
@@ -141,7 +142,8 @@ def test_rotation_to_between_and_from_passphrases(store: LocalDirectory) -> None
 
 
 def test_the_archiver_derives_once_and_follows_a_new_passphrase(derivations: list[dict[str, object]]) -> None:
-    secret, days = [LINE], itertools.count()
+    secret = [LINE]
+    days = itertools.count()
     ring = Keyring([parse(LINE)], lambda: next(days) * 86400.0, lambda: [parse(secret[0])])
     assert len({ring.current()[0].id for _ in range(5)}) == 5
     assert len(derivations) == 1

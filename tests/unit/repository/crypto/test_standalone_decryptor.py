@@ -40,7 +40,8 @@ def test_vectors(vector: dict[str, str], tmp_path: Path) -> None:
 
 
 def test_what_it_refuses(tmp_path: Path) -> None:
-    kek, dek = Kek.of(bytes(range(32))), Dek.generate()
+    kek = Kek.of(bytes(range(32)))
+    dek = Dek.generate()
     whole = seal(dek, {"backup": "x"}, "none", bytes(3 << 20), [kek.wrap(dek)])
     for data in (
         whole[:-1],
@@ -113,7 +114,8 @@ def test_a_backup_with_damaged_pages_is_taken_only_when_asked_for() -> None:
         }
         return {"name": f"b{number}", "error": None, "body": {**body, "physical": {"pages": pages}}}
 
-    good, bad = made(1, "passed"), made(2, "suspect")
+    good = made(1, "passed")
+    bad = made(2, "suspect")
     assert script.choose([good, bad], None, False) is good
     assert script.choose([good, bad], None, True) is bad
     assert script.choose([good, bad], "2", True) is bad

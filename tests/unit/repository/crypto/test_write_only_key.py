@@ -52,7 +52,8 @@ def test_the_slot_of_the_documentation() -> None:
 
 @given(st.binary(min_size=32, max_size=32))
 def test_only_the_private_half_opens(secret: bytes) -> None:
-    pair, dek = PrivateKey(secret), Dek.generate()
+    pair = PrivateKey(secret)
+    dek = Dek.generate()
     for writer in (pair.public, pair):
         slot = writer.wrap(dek)
         assert open_slots(dek.id, [slot], [KEY, pair], what="it") == dek

@@ -39,9 +39,12 @@ class Slow:
 
 @pytest.mark.parametrize("stored", [GIB, 300 * GIB, 480 * GIB, 900 * GIB])
 def test_memory_has_a_bound_for_normal_sizes(stored: int) -> None:
-    server, store = Slow(), s3.S3(S3Store(bucket="b"))
+    server = Slow()
+    store = s3.S3(S3Store(bucket="b"))
     store._made = server  # type: ignore[assignment]
-    upload, piece, pieces = store.upload("logical/x", estimate=stored), bytes(1 << 20), 400
+    upload = store.upload("logical/x", estimate=stored)
+    piece = bytes(1 << 20)
+    pieces = 400
     tracemalloc.start()
     try:
         for _ in range(pieces):
@@ -60,7 +63,8 @@ def test_memory_has_a_bound_for_normal_sizes(stored: int) -> None:
 def test_random_bytes_fit_into_the_memory_of_the_job(size: int, compression: bool, most: float) -> None:
     """`most`: bytes stored for each of a database that is all random bytea."""
     estimate = estimate_stored_size(size, compression=compression)
-    left, parts = int(size * most), []
+    left = int(size * most)
+    parts = []
     while left > 0:
         parts.append(min(left, stores_s3.part_size(estimate, len(parts) + 1)))
         left -= parts[-1]
@@ -79,9 +83,11 @@ def test_there_are_parts_enough_also_for_three_times_the_estimate(stored: int) -
 
 
 def test_a_stream_of_more_parts_than_there_are_gets_bigger_ones() -> None:
-    server, store = Slow(pause=0), s3.S3(S3Store(bucket="b"))
+    server = Slow(pause=0)
+    store = s3.S3(S3Store(bucket="b"))
     store._made = server  # type: ignore[assignment]
-    upload, pieces = store.upload("logical/x", estimate=0, part=10), 2 * stores_s3.MAX_PARTS
+    upload = store.upload("logical/x", estimate=0, part=10)
+    pieces = 2 * stores_s3.MAX_PARTS
     for number in range(pieces):
         upload.write(number.to_bytes(10))
     upload.finish()

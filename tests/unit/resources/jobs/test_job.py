@@ -103,7 +103,8 @@ def test_a_job_s_pod_is_no_member_of_the_cluster() -> None:
 @pytest.mark.parametrize("purpose", ["backup", "verify", "restore", "retain"])
 def test_names_fit_and_tell_attempts_apart(purpose: str) -> None:
     longest = "c" * 40
-    first, second = job_name(longest, purpose, UID, 1), job_name(longest, purpose, UID, 2)
+    first = job_name(longest, purpose, UID, 1)
+    second = job_name(longest, purpose, UID, 2)
     assert len(first) <= 63
     assert first != second
     assert first == job_name(longest, purpose, UID, 1)

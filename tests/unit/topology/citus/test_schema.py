@@ -8,7 +8,8 @@ from matriarch.jobs.topology_spec import Table, Topology
 from matriarch.topology.citus.rules import find_obstacles, foreign_key_obstacles
 from matriarch.topology.citus.schema import ForeignKey, Relation, adapt_foreign_key, linked_tables, pending_tables
 
-CASCADE, NO_ACTION = "ON DELETE CASCADE ON UPDATE CASCADE", "ON DELETE CASCADE ON UPDATE NO ACTION"
+CASCADE = "ON DELETE CASCADE ON UPDATE CASCADE"
+NO_ACTION = "ON DELETE CASCADE ON UPDATE NO ACTION"
 SHARDED = {
     ("public", "project"): Table(name="project", key="id"),
     ("public", "file"): Table(name="file", key="project"),

@@ -24,7 +24,8 @@ def test_many_tables_move_one_bucket_at_a_time():
 def test_moves_end_in_an_even_spread_and_no_bucket_moves_twice(buckets, counts, tables):
     placement = first_placement(buckets, names(min(counts[0], buckets)))
     for count in counts[1:]:
-        shards, moved = names(min(count, buckets)), set()
+        shards = names(min(count, buckets))
+        moved = set()
         while move := next_move(placement, shards, tables):
             source, target, chosen = move
             assert {placement[bucket] for bucket in chosen} == {source}

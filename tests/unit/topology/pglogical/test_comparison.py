@@ -7,7 +7,8 @@ import pytest
 from matriarch.topology.pglogical.compare.comparison import MOST_READS, judge
 from matriarch.topology.pglogical.compare.rows import Version, Versions
 
-A, B = Version(hash=1, xmin=10), Version(hash=2, xmin=10)
+A = Version(hash=1, xmin=10)
+B = Version(hash=2, xmin=10)
 
 
 @pytest.mark.parametrize(

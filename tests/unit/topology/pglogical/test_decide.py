@@ -12,7 +12,8 @@ from matriarch.topology.pglogical.decide import clock_skew, next_operation, skew
 from matriarch.topology.pglogical.facts import Slot, Subscription, Writer
 from matriarch.topology.pglogical.links import link_name
 
-TWO, THREE = ["w1", "w2"], ["w1", "w2", "w3"]
+TWO = ["w1", "w2"]
+THREE = ["w1", "w2", "w3"]
 
 
 def topology(*, leaving: str = "", tables: tuple[Table, ...] = ()) -> Topology:

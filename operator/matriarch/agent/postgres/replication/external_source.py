@@ -33,7 +33,8 @@ class ExternalSource:
         )
         words = (await self._query(conninfo, "IDENTIFY_SYSTEM", source, timeout)).split("|")
         try:
-            identifier, timeline = str(int(words[0])), int(words[1])
+            identifier = str(int(words[0]))
+            timeline = int(words[1])
             if timeline == 1:
                 return SourceStatus(identifier, timeline)
             _, bar, text = (await self._query(conninfo, f"TIMELINE_HISTORY {timeline}", source, timeout)).partition("|")

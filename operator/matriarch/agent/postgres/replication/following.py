@@ -222,7 +222,8 @@ class Following:
         if not row["in_recovery"]:
             flushed = row["flushed"] or 0
             return _Position(in_recovery=False, lsn=flushed, replayed=flushed, received=True, at_end=True)
-        received, replayed = row["received"], row["replayed"]
+        received = row["received"]
+        replayed = row["replayed"]
         return _Position(
             in_recovery=True,
             lsn=max(received or 0, replayed or 0),

@@ -95,7 +95,8 @@ async def backup(request: PhysicalBackupRequest) -> OpenedManifest:
 
 def _finished(request: PhysicalBackupRequest) -> OpenedManifest | None:
     """Return the manifest of an earlier attempt that completed and still has all its objects, or None."""
-    chosen, store = request.chosen, request.store
+    chosen = request.chosen
+    store = request.store
     if chosen is None:
         return None
     store.check()
@@ -128,7 +129,8 @@ async def _backup(request: PhysicalBackupRequest, name: BackupName) -> OpenedMan
         base, of_it = await _choose_parent(request, session, begun)
         async with Marker(request.store, name.id, base.parent.body.id if base else None) as marker:
             if base is not None and not await asyncio.to_thread(lineage.is_parent_intact, request.store, base.parent):
-                of_it, base = Lineage(type="full", because=f"{base.parent.body.id} is being deleted."), None
+                of_it = Lineage(type="full", because=f"{base.parent.body.id} is being deleted.")
+                base = None
             tree = await in_thread(lambda: walk(request.pgdata, request.stop.check))
             plan = await in_thread(lambda: _plan(request, tree, base, begun.segment_blocks))
             request.tracker.step("Reading", bytes_total=plan.size)
@@ -246,7 +248,8 @@ def _contents(name: BackupName, tree: Tree, plan: _Plan, rounds: Iterable[Packed
     found |= {path: file for path, (file, _) in plan.same.items()}
     files = []
     for path in sorted(found):
-        file, of_it = found[path], tuple(sorted(pieces.get(path, ()), key=lambda p: p.offset))
+        file = found[path]
+        of_it = tuple(sorted(pieces.get(path, ()), key=lambda p: p.offset))
         made = File(path=path, size=of_it[-1].end if of_it else 0, mtime=file.mtime, mode=file.mode, pieces=of_it)
         if (delta := deltas.get(path)) is not None:
             # Use the size from the directory walk. If the file was truncated since, replay truncates it again.

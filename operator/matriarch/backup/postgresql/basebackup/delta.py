@@ -82,7 +82,8 @@ def plan_relation_delta(
     database = 0 if folder[0] == "global" else int(folder[1])
     if changes.is_new(database):
         return None
-    first, total = part.segment * segment_blocks, found.size // PAGE
+    first = part.segment * segment_blocks
+    total = found.size // PAGE
     if total > segment_blocks:
         return None
     kept = min(total, before.size // PAGE)
@@ -112,7 +113,9 @@ def find_unchanged(
 
 
 def _sha256(root: Path, path: str, size: int) -> str | None:
-    digest, buffer, done = hashlib.sha256(), memoryview(bytearray(min(FRAME, size))), 0
+    digest = hashlib.sha256()
+    buffer = memoryview(bytearray(min(FRAME, size)))
+    done = 0
     try:
         with os.fdopen(open_inside(root, path), "rb", buffering=0) as file:
             while count := file.readinto(buffer):
@@ -139,11 +142,13 @@ def split_into_packs(deltas: Iterable[Delta], limit: int = PACK) -> Iterator[tup
     for delta in deltas:
         pages = delta.pages
         while len(pages):
-            some, pages = pages[:remaining], pages[remaining:]
+            some = pages[:remaining]
+            pages = pages[remaining:]
             held.append(FileRange(delta.file, int(some[0]) * PAGE, len(some) * PAGE, some))
             remaining -= len(some)
             if not remaining:
                 yield tuple(held)
-                held, remaining = [], limit // PAGE
+                held = []
+                remaining = limit // PAGE
     if held:
         yield tuple(held)

@@ -24,7 +24,8 @@ from matriarch.common.jsonclass import LEFT_OUT, decode, members
 from matriarch.common.reasons import Reason
 from matriarch.repository.crypto.format import canonical
 
-VERSION, INCREMENTAL = 1, 2
+VERSION = 1
+INCREMENTAL = 2
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -44,7 +45,8 @@ class Piece:
 
     def pages(self) -> npt.NDArray[np.int64]:
         """Return the number of each page within the file. Raises ValueError if `runs` is invalid."""
-        first, count = self.offset // PAGE, -(-self.size // PAGE)
+        first = self.offset // PAGE
+        count = -(-self.size // PAGE)
         if self.runs is None:
             return np.arange(first, first + count)
         return first + unpack(self.runs, count)
@@ -72,7 +74,8 @@ def pack_runs(pages: npt.NDArray[np.uint32]) -> str | None:
 def unpack(runs: str, count: int) -> npt.NDArray[np.int64]:
     """Decode `runs` into `count` page numbers, counted from 0. Raises ValueError."""
     numbers = [int(word) for word in runs.split(" ")]
-    gaps, lengths = numbers[0::2], numbers[1::2]
+    gaps = numbers[0::2]
+    lengths = numbers[1::2]
     # Check the bounds before allocating arrays, because the input may contain arbitrarily large numbers.
     fits = len(gaps) == len(lengths) and sum(lengths) == count and max(gaps) < 1 << 32
     if not fits or gaps[0] != 0 or min(gaps[1:], default=1) < 1 or min(lengths) < 1:

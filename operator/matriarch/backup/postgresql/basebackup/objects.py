@@ -68,7 +68,8 @@ class ObjectWriter:
         *,
         estimate: int,
     ) -> None:
-        self._path, self._compressor = path, compressor
+        self._path = path
+        self._compressor = compressor
         self._sealer: Sealer | None = None
         self._object_id: str | None = None
         self._stored = hashlib.sha256()
@@ -120,7 +121,8 @@ class _Source:
     """A file-like reader for zstandard that hashes and decrypts a stored object as it is read."""
 
     def __init__(self, store: Store, wanted: Pack, sealing: Sealing, role: str) -> None:
-        self.digest, self.size = hashlib.sha256(), 0
+        self.digest = hashlib.sha256()
+        self.size = 0
         self._pieces = self._opened(store, wanted, sealing, role)
         self._held = b""
         self._at = 0
@@ -146,7 +148,8 @@ class _Source:
             piece = next(self._pieces, None)
             if piece is None:
                 return b""
-            self._held, self._at = piece, 0
+            self._held = piece
+            self._at = 0
         part = self._held[self._at :] if size < 0 else self._held[self._at : self._at + size]
         self._at += len(part)
         return part

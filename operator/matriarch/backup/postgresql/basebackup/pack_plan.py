@@ -50,17 +50,20 @@ def packs(files: Iterable[DataFile], limit: int = PACK) -> Iterator[tuple[FileRa
         if file.size <= limit:
             if file.size > remaining:
                 yield tuple(held)
-                held, remaining = [], limit
+                held = []
+                remaining = limit
             held.append(FileRange(file, 0, None))
             remaining -= file.size
             continue
         if held:
             yield tuple(held)
-            held, remaining = [], limit
+            held = []
+            remaining = limit
         whole = file.size // limit * limit
         for offset in range(0, whole, limit):
             yield (FileRange(file, offset, limit),)
         if file.size > whole:
-            held, remaining = [FileRange(file, whole, file.size - whole)], limit - (file.size - whole)
+            held = [FileRange(file, whole, file.size - whole)]
+            remaining = limit - (file.size - whole)
     if held:
         yield tuple(held)

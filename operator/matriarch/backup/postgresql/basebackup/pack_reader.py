@@ -95,7 +95,9 @@ class PackReader:
     """The file reader of one worker. Its buffer is reused for every pack."""
 
     def __init__(self, root: Path, rule: PageRule | None, progress: Callable[[int], None]) -> None:
-        self._root, self._rule, self._progress = root, rule, progress
+        self._root = root
+        self._rule = rule
+        self._progress = progress
         self._frame = memoryview(bytearray(FRAME))
         self._fill = 0
         self._spans: list[_Span] = []
@@ -103,8 +105,10 @@ class PackReader:
 
     def read(self, number: int, stretches: tuple[FileRange, ...], sink: Sink) -> list[Part]:
         """Read the ranges into `sink` as pack `number`. Deleted files and truncated ends are skipped."""
-        self._fill, self._spans = 0, []
-        parts, at = [], 0
+        self._fill = 0
+        self._spans = []
+        parts = []
+        at = 0
         for stretch in stretches:
             growing = _Growing(stretch, at)
             try:
@@ -140,7 +144,8 @@ class PackReader:
             self._flush(sink)
         total = 0
         for begin, length in _runs(fd, stretch):
-            position, left = begin, length
+            position = begin
+            left = length
             while left:
                 if self._fill == FRAME:
                     self._flush(sink)
@@ -166,7 +171,8 @@ class PackReader:
             span.growing.size += span.size
         sink.write(self._frame[: self._fill])
         self._progress(self._fill)
-        self._fill, self._spans = 0, []
+        self._fill = 0
+        self._spans = []
 
     def _check_pages(self, rule: PageRule) -> None:
         """Verify all complete pages of the frame in one batch."""

@@ -41,7 +41,9 @@ class PackWorkers:
     def __init__(
         self, request: PhysicalBackupRequest, sealing: Sealing, begun: BackupStart, gone: Callable[[], bool]
     ) -> None:
-        self._request, self._sealing, self._gone = request, sealing, gone
+        self._request = request
+        self._sealing = sealing
+        self._gone = gone
         self._rule = PageRule(begun.start_lsn, begun.segment_blocks) if begun.checksums else None
         self._next = 0
 
@@ -62,7 +64,9 @@ class PackWorkers:
 
     def write(self, files: dict[str, bytes]) -> PackedFiles:
         """Store files whose content is already in memory as one pack."""
-        number, at, parts = self._next, 0, []
+        number = self._next
+        at = 0
+        parts = []
         with self.writer(number, self._compressor()) as writer:
             for path, data in files.items():
                 writer.write(data)

@@ -163,9 +163,12 @@ def _candidate(manifest: Manifest, fault: str | None) -> ParentCandidate:
     assert body.physical is not None
     own = body.physical.lineage
     try:
-        start, stop = parse_lsn(body.physical.start_lsn), parse_lsn(body.physical.stop_lsn)
+        start = parse_lsn(body.physical.start_lsn)
+        stop = parse_lsn(body.physical.stop_lsn)
     except ValueError:
-        start, stop, fault = 0, 0, "its start or stop LSN is invalid"
+        start = 0
+        stop = 0
+        fault = "its start or stop LSN is invalid"
     return ParentCandidate(
         id=body.id,
         system=body.origin.system_identifier,
@@ -192,7 +195,9 @@ async def _summaries(
     session: Session, pgdata: Path, wanted: tuple[WalRange, ...], stop: StopFlag
 ) -> list[Path] | FullBackup:
     """Return the summary files that cover `wanted`, waiting for the summarizer to reach the start of this backup."""
-    ends, patience, last = time.monotonic() + _AT_MOST, time.monotonic() + _PATIENCE, ""
+    ends = time.monotonic() + _AT_MOST
+    patience = time.monotonic() + _PATIENCE
+    last = ""
     pauses = backoffs(*_POLL_SECONDS)
     while True:
         stop.check()
@@ -216,7 +221,8 @@ async def _summaries(
             )
         now = f"{len(there)} {await _progress(session)}"
         if now != last:
-            last, patience = now, time.monotonic() + _PATIENCE
+            last = now
+            patience = time.monotonic() + _PATIENCE
         if time.monotonic() > min(patience, ends):
             return FullBackup(f"The server has not summarized {found} yet; check its log.")
         await asyncio.sleep(next(pauses))

@@ -158,7 +158,8 @@ async def end(session: Session, begun: BackupStart, pgdata: Path) -> BackupStop:
                 "FROM pg_catalog.pg_backup_stop(wait_for_archive => false)"
             )
         )
-        stop_lsn, follows = parse_lsn(row["lsn"]), None
+        stop_lsn = parse_lsn(row["lsn"])
+        follows = None
         if begun.facts.role == "standby":
             # A standby returns the LSN of the newest page on disk, which may be far behind its replay position. The
             # backup must contain everything that the standby has shown to clients.
@@ -203,7 +204,8 @@ async def end(session: Session, begun: BackupStart, pgdata: Path) -> BackupStop:
 
 async def retry_on_conflict(ask: Callable[[], Awaitable[T]]) -> T:
     """Run a query, retrying for a while if a standby cancels it because replay must remove rows that it can see."""
-    end, pause = time.monotonic() + _PATIENCE, 0.0
+    end = time.monotonic() + _PATIENCE
+    pause = 0.0
     while True:
         try:
             return await ask()

@@ -18,7 +18,8 @@ _LONG = 0x0002  # XLP_LONG_HEADER
 
 def segments(timeline: int, start_lsn: int, stop_lsn: int, segment_size: int) -> tuple[str, ...]:
     """Return the names of the segments that hold the WAL from `start_lsn` up to, but excluding, `stop_lsn`. Pure."""
-    first, last = start_lsn // segment_size, (stop_lsn - 1) // segment_size
+    first = start_lsn // segment_size
+    last = (stop_lsn - 1) // segment_size
     return tuple(segment_name(timeline, n * segment_size, segment_size) for n in range(first, last + 1))
 
 

@@ -140,7 +140,8 @@ class Changes:
             raise ValueError("it does not begin with a WAL summary header")
         if google_crc32c.value(data[:-4]) != int.from_bytes(data[-4:], "little"):
             raise ValueError("its checksum is wrong")
-        at, end = 4, len(data) - 4
+        at = 4
+        end = len(data) - 4
         while True:
             if at + _ENTRY.size > end:
                 raise ValueError("it is truncated")

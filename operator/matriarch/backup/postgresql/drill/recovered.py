@@ -98,14 +98,17 @@ class PlanFetcher(Fetcher):
     """Fetch the WAL of a recovery plan, `ahead` segments in advance, and report the progress of its replay."""
 
     def __init__(self, source: RecoverySource, plan: RecoveryPlan, place: TemporaryServer, *, ahead: int = 2) -> None:
-        system, parallel = int(plan.opened.body.origin.system_identifier), min(ahead, 4)
+        system = int(plan.opened.body.origin.system_identifier)
+        parallel = min(ahead, 4)
         open_wal = partial(source.open_wal, system, outage=_STORE_OUTAGE, connections=parallel + 2)
         super().__init__(open_wal, lambda: system, place.spool, prefetch=ahead * SEGMENT_SIZE, parallel=parallel)
         self.failures: list[FetchResult] = []
-        self._tracker, self._server = source.tracker, place
+        self._tracker = source.tracker
+        self._server = place
 
     async def fetch(self, text: str) -> FetchResult:
-        found, tracker = await super().fetch(text), self._tracker
+        found = await super().fetch(text)
+        tracker = self._tracker
         if found.word == "no":
             self.failures.append(replace(found, text=f"{text}: {found.text.rstrip('.')}"))
         elif self._server.account is not None:

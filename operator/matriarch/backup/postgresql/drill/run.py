@@ -113,14 +113,19 @@ async def _drill(
         clock.step("Replaying")
         async with failed_checks.recording_failure(store, opened.manifest, Depth.DRILL):
             replayed = await replay_plan(source, plan, place, ahead=_PREFETCH)
-        newest, idle = replayed.newest, wal.idle if wal is not None else None
-        lsn, timeline = format_lsn(replayed.end), replayed.timeline
+        newest = replayed.newest
+        idle = wal.idle if wal is not None else None
+        lsn = format_lsn(replayed.end)
+        timeline = replayed.timeline
         clock.step("Comparing")
         await place.preload_installed()
         await adopt_icu_version(place.server)  # as a restored cluster does; pg_amcheck would otherwise report damage
         held = await checks.count_contents(place)
     else:
-        newest, idle, lsn, timeline = None, None, None, None
+        newest = None
+        idle = None
+        lsn = None
+        timeline = None
         held = await _load(place, source, store, opened)
     clock.step("Amcheck")
     depth = Depth.HEAPALLINDEXED if task.amcheck == "heapallindexed" else Depth.DRILL
@@ -179,7 +184,8 @@ def _find_route(source: RecoverySource, task: DrillTask, store: Store, opened: O
     The cluster uploads in parallel, so a gap near the end may be filled moments later. Raises Refused (WalMissing) if
     a gap persists, or if the archive ends before the position that the cluster reports as archived.
     """
-    until, system = time.monotonic() + task.gap_patience, int(opened.body.origin.system_identifier)
+    until = time.monotonic() + task.gap_patience
+    system = int(opened.body.origin.system_identifier)
     while True:
         source.stop.check()
         found = route(base_of(opened.body), read_archive(store, source.keys, system), LATEST)
@@ -205,7 +211,9 @@ async def _load(
     place: TemporaryServer, source: RecoverySource, store: Store, opened: OpenedManifest
 ) -> checks.ContentSummary:
     """Load a logical backup with the normal restore code, which compares every count and hash with the manifest."""
-    keys, clock, stop = source.keys, source.tracker, source.stop
+    keys = source.keys
+    clock = source.tracker
+    stop = source.stop
     clock.step("Loading")
     await place.start_empty(opened.body.origin.major, restored_extensions(opened.details.databases))
     wanted = RestoreTask(

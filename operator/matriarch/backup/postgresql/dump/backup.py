@@ -70,7 +70,8 @@ class BackupRequest:
 
 async def backup(request: BackupRequest) -> tuple[OpenedManifest, tuple[str, ...]]:
     """Make the backup and return its manifest and warnings. If the named backup is already complete, return it."""
-    task, store = request.task, request.store
+    task = request.task
+    store = request.store
     if task.encryption and request.key is None:
         raise Refused(
             "Cannot encrypt the backup because no key was given; set BACKUP_ENCRYPTION_KEY or give a key file.",
@@ -141,7 +142,9 @@ async def _try(request: BackupRequest, name: BackupName, prefer: Prefer) -> Open
 
 
 async def _attempt(request: BackupRequest, name: BackupName, prefer: Prefer) -> OpenedManifest:
-    store, task, tracker = request.store, request.task, request.tracker
+    store = request.store
+    task = request.task
+    tracker = request.tracker
     server = await choose_server(request.servers, prefer)
     session = await server.connect()
     try:
@@ -203,10 +206,12 @@ async def _attempt(request: BackupRequest, name: BackupName, prefer: Prefer) -> 
 
     endings = {"compressed": task.compression, "encrypted": task.encryption}
     if task.form == "plain":
-        file, parts = name.file(**endings), None
+        file = name.file(**endings)
+        parts = None
         path = f"logical/{file}"
     else:
-        file, path = str(name), name.member(directory_objects.FIRST, **endings)
+        file = str(name)
+        path = name.member(directory_objects.FIRST, **endings)
         parts = directory_objects.Parts(
             lambda file, size: pack(name.member(file, **endings), size, PART_OF_MANY), task.jobs
         )

@@ -46,7 +46,8 @@ class TableRows:
 
     def __init__(self, turns: InterleavedWriter, head: str) -> None:
         """Prepare to write the table that `head` names, together with its column list."""
-        self._turns, self._head = turns, head
+        self._turns = turns
+        self._head = head
         self._held: list[bytes] = []
         self._size = 0
         self._writes = self._spoke = False
@@ -88,7 +89,9 @@ class TableRows:
             self._turns.close()
             self._turns.around(f"COPY {self._head} FROM stdin;\n")
             self._turns.open = self
-        held, self._held, self._size = self._held, [], 0
+        held = self._held
+        self._held = []
+        self._size = 0
         for rows in held:
             self._turns.take(rows)
 

@@ -61,8 +61,11 @@ class CopyReader:
     """
 
     def __init__(self, server: Server, database: str, label: str, snapshot: str, tables: Sequence[LargeTable]) -> None:
-        self._server, self._database, self._label = server, database, label
-        self._snapshot, self._tables = snapshot, tables
+        self._server = server
+        self._database = database
+        self._label = label
+        self._snapshot = snapshot
+        self._tables = tables
         self._session: Session | None = None
         self.ended = False
 
@@ -149,7 +152,9 @@ class _Reader(asyncio.BufferedProtocol):
 
     def __init__(self, rows: RowChecksum, take: Callable[[memoryview], None]) -> None:
         assert NATIVE is not None
-        self._rows, self._take, self._native = rows, take, NATIVE
+        self._rows = rows
+        self._take = take
+        self._native = NATIVE
         self._buffer = bytearray(_BUFFER)
         self._view = memoryview(self._buffer)
         self._address = ctypes.addressof(ctypes.c_char.from_buffer(self._buffer))
@@ -199,7 +204,8 @@ class _Reader(asyncio.BufferedProtocol):
             at = self._ready
             if self._held - at < _ENVELOPE:
                 break
-            kind, size = bytes(self._view[at : at + 1]), int.from_bytes(self._view[at + 1 : at + 5], "big") + 1
+            kind = bytes(self._view[at : at + 1])
+            size = int.from_bytes(self._view[at + 1 : at + 5], "big") + 1
             if size < _ENVELOPE or (kind != b"d" and size > _BUFFER - _ENOUGH):
                 raise ConnectionError(f"unexpected message of type {kind!r} and {size} bytes during COPY")
             if kind == b"d" and size > _LARGE:
@@ -221,7 +227,9 @@ class _Reader(asyncio.BufferedProtocol):
 
     def _open(self) -> None:
         """Strip the headers of complete CopyData messages, checksum the rows and append them to the ready data."""
-        kept, count, sums = ctypes.c_size_t(), ctypes.c_size_t(), (ctypes.c_uint64 * 4)()
+        kept = ctypes.c_size_t()
+        count = ctypes.c_size_t()
+        sums = (ctypes.c_uint64 * 4)()
         start = self._ready
         used: int = self._native.matriarch_copydata(
             self._address + start, self._held - start, ctypes.byref(kept), sums, self._longs, ctypes.byref(count)

@@ -115,7 +115,8 @@ def _names(head: bytes) -> tuple[str, str, tuple[str, ...]] | None:
     table = _IDENTIFIER.match(text, schema.end() + 1) if schema and text[schema.end() :].startswith(".") else None
     if schema is None or table is None:
         return None
-    columns, at = [], table.end() + 2
+    columns = []
+    at = table.end() + 2
     if not (text[table.end() :].startswith(" (") and text.endswith(")")):
         return None
     while (column := _IDENTIFIER.match(text, at)) is not None:

@@ -215,7 +215,9 @@ async def _dump(
             reason=Reason.DUMP_FAILED,
         )
     packer.end_section("database", name)
-    tables, nameless, shortened = [], [], []
+    tables = []
+    nameless = []
+    shortened = []
     columns = {one.key: one.columns for one in apart}
     for table in wanted:
         stop.check()
@@ -229,10 +231,8 @@ async def _dump(
                 if rows is not None and rows.doubtful and await fingerprint.count_rows(session, table) != rows.rows:
                     rows = None
             made = table_from_stream(table, rows) or await fingerprint.hash_table(session, table)
-            numbers, blank = (
-                await fingerprint.find_dangling_oid_columns(session, table),
-                await fingerprint.find_lossy_xml_columns(session, table),
-            )
+            numbers = await fingerprint.find_dangling_oid_columns(session, table)
+            blank = await fingerprint.find_lossy_xml_columns(session, table)
             nameless += [f"{table.schema}.{table.name}.{column}" for column in numbers]
             shortened += [f"{table.schema}.{table.name}.{column}" for column in blank]
             if left := numbers + blank:
@@ -302,7 +302,8 @@ async def _run_both(text: Awaitable[None], other: Awaitable[T], *, end: Callable
 
     If one fails, the other is stopped before the error propagates. `end()` stops the work that `text` waits for.
     """
-    one, two = asyncio.ensure_future(text), asyncio.ensure_future(other)
+    one = asyncio.ensure_future(text)
+    two = asyncio.ensure_future(other)
     try:
         done, _ = await asyncio.wait((one, two), return_when=asyncio.FIRST_EXCEPTION)
         for task in done:

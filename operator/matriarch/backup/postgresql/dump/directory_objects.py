@@ -31,7 +31,8 @@ class Parts:
 
     def __init__(self, pack: Callable[[str, int], Packer], jobs: int) -> None:
         """Use `pack` to start each object. It takes the file name without suffixes, and the estimated size in bytes."""
-        self._pack, self.jobs = pack, jobs
+        self._pack = pack
+        self.jobs = jobs
         self._numbers = itertools.count(1)
         self._done: list[Part] = []
 

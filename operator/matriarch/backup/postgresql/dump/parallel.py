@@ -104,7 +104,9 @@ class ParallelDump(SqlDump):
         without = [f"--exclude-table-data={one.table.identifier}" for one in apart]
         before = ["--section=pre-data", "--section=data", *without]
         super().__init__(source, [], sink, stop, [before, ["--section=post-data", "--format=custom", "--compress=0"]])
-        self._database, self._parts, self._tracker = source.database, parts, tracker
+        self._database = source.database
+        self._parts = parts
+        self._tracker = tracker
         self._waiting.extend(partial(self._read_stretch, stretch) for stretch in wanted)
         self._readers = self._made(source, apart, min(parts.jobs, len(wanted)))
 
@@ -123,7 +125,8 @@ class ParallelDump(SqlDump):
             self._parts.add(Part(kind="after", database=self._database, object=packer.finish()))
 
     async def _read_stretch(self, stretch: PageRange, session: Session) -> None:
-        rows, table = RowChecksum(), stretch.of.table
+        rows = RowChecksum()
+        table = stretch.of.table
 
         def take(piece: memoryview) -> None:
             packer.write(piece)

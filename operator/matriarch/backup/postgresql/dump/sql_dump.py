@@ -75,7 +75,8 @@ class SqlDump:
         shares: Sequence[Sequence[str]] = (),
     ) -> None:
         """Start the pg_dump processes. `shares` overrides the default options, with one list for each process."""
-        self._sink, self._stop = sink, stop
+        self._sink = sink
+        self._stop = stop
         self._ended = StopFlag()
         self._head = b""
         self._dumped = 0
@@ -108,9 +109,13 @@ class SqlDump:
         """
         readers = iter(self._readers.values())
         with ThreadPoolExecutor(1, thread_name_prefix="readers") as pool:
-            begin, count = lambda: self._begun(next(readers)), len(self._readers)
             rows = pool.submit(
-                run_in_workers, self._waiting, count, begin, lambda session, read: read(session), self._ended
+                run_in_workers,
+                self._waiting,
+                len(self._readers),
+                lambda: self._begun(next(readers)),
+                lambda session, read: read(session),
+                self._ended,
             )
             try:
                 self._read_dumps(rows)

@@ -63,7 +63,8 @@ class RowFinder:
         after_postgis = first_user_rows = None
         in_data = overflowed = False
         for statement in statements:
-            offset, table = self._parsed, _table_name(statement)
+            offset = self._parsed
+            table = _table_name(statement)
             self._parsed += len(statement.text)
             if not statement.outline.startswith(b"COPY "):
                 if in_data:
@@ -101,7 +102,8 @@ class RowFinder:
 
     def _read_rows(self, statements: Statements, limit: int) -> bytes | None:
         """Consume the rows of a COPY statement. Return them unless they have more than `limit` bytes."""
-        start, kept = self._parsed, []
+        start = self._parsed
+        kept = []
         for piece in statements.rows():
             self._parsed += len(piece)
             if self._parsed - start <= limit:
@@ -128,7 +130,8 @@ def reorder(pieces: Iterator[memoryview], moved: Sequence[MovedRows]) -> Iterato
                 if (piece := next(pieces, None)) is None:
                     return
                 held = piece
-            part, held = held[: end - position], held[end - position :]
+            part = held[: end - position]
+            held = held[end - position :]
             position += len(part)
             yield part
 

@@ -54,7 +54,10 @@ class DumpFilter:
         self, database: Database, given: LeftOut, unavailable: set[str], warn: Callable[[str], None], *, is_moved: bool
     ) -> None:
         """`is_moved` means that the target is not one of the provider's servers."""
-        self._database, self._given, self._warn, self._is_moved = database, given, warn, is_moved
+        self._database = database
+        self._given = given
+        self._warn = warn
+        self._is_moved = is_moved
         self._extensions = {*given.extensions, *filter(PROVIDER_EXTENSION.match, unavailable)}
         self._entry = DumpEntry()
         self._created: set[tuple[str | None, str]] = {(table.schema, table.name) for table in database.tables}
@@ -90,7 +93,8 @@ class DumpFilter:
 
     def if_present(self, statement: Statement, sql: bytes) -> bytes:
         """Make a missing object a warning, if this statement may lack one. `sql` is its rewritten text."""
-        entry, is_partial = self._entry, bool(self._omitted or self._given)
+        entry = self._entry
+        is_partial = bool(self._omitted or self._given)
         if entry.kind == "ACL" and entry.schema and not entry.of_schema:
             may_lack = is_partial or self._created.isdisjoint((entry.schema, n) for n in identifiers(entry.name)[1:2])
         else:

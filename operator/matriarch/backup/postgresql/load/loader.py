@@ -61,7 +61,9 @@ def check_object(
             tracker.add(len(piece))
             yield piece
 
-    text, finder, moved = read(), RowFinder(), {}
+    text = read()
+    finder = RowFinder()
+    moved = {}
     with failed_checks.recording(store, opened.manifest, Depth.READ):
         if names := {database.name for database in wanted if set(database.extensions) - {"plpgsql"}}:
             splitter = Splitter(text, ProgressTracker())
@@ -95,7 +97,8 @@ async def load(
 
     Roles are added to `made` before they are created. `moved` is the result of `check_object`.
     """
-    tracker, stop = request.tracker, request.stop
+    tracker = request.tracker
+    stop = request.stop
     tracker.step("Loading", bytes_total=opened.body.size)
     by_name = {d.name: d for d in wanted}
     text = read_text(request.store, opened)
@@ -103,7 +106,8 @@ async def load(
     for_all: list[str] = []
     settings: dict[str, ApplicationSettings] = {}
     create_section = b""
-    given, origin = request.task.left_out or LeftOut(), opened.body.origin.system_identifier
+    given = request.task.left_out or LeftOut()
+    origin = opened.body.origin.system_identifier
     filters = {d.name: await read_filter(session, d, given, origin, tracker.warnings.append) for d in wanted}
     major = session.get_server_version().major
 
@@ -116,7 +120,8 @@ async def load(
             tracker.warnings.append(warning)
 
     async def feed(database: Database, sql: Iterator[memoryview]) -> None:
-        name, is_partial = database.name, bool(database.omitted_schemas)
+        name = database.name
+        is_partial = bool(database.omitted_schemas)
         rewritten = search_path.rewrite_for_rows(
             sql, settings[name], database.extensions, partial=is_partial, dump_filter=filters[name]
         )
@@ -246,7 +251,8 @@ class Splitter:
     """Split the SQL stream into its sections, in order, at the manifest's offsets."""
 
     def __init__(self, text: Iterator[bytes], tracker: ProgressTracker) -> None:
-        self._text, self._tracker = text, tracker
+        self._text = text
+        self._tracker = tracker
         self._held = memoryview(b"")
         self._offset = 0
 
@@ -263,7 +269,8 @@ class Splitter:
                         "The dump is shorter than the sections in its manifest.", reason=Reason.OBJECT_CORRUPT
                     )
                 self._held = memoryview(piece)
-            part, self._held = self._held[:left], self._held[left:]
+            part = self._held[:left]
+            self._held = self._held[left:]
             left -= len(part)
             self._tracker.add(len(part))
             yield part

@@ -282,7 +282,8 @@ async def _fill_and_switch(
     own: bool,
 ) -> RestoreResult:
     """Load, compare and switch the databases. `own` means that the server is restored to its own earlier data."""
-    task, tracker = request.task, request.tracker
+    task = request.task
+    tracker = request.tracker
     temporary = [p.temporary for p in places]
     made: set[str] = set()  # Roles that this attempt created.
     await target.drop_unfinished(session, server, temporary)

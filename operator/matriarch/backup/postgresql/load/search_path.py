@@ -114,7 +114,8 @@ def _rewrite_definition(statement: Statement, settings: ApplicationSettings, par
     """The dump can have any encoding. Latin-1 passes its bytes through unchanged."""
     if _TRIED.match(statement.outline) or (partial and _EVENT_TRIGGER.match(statement.outline)):
         tag = f"m{secrets.token_hex(16)}"  # A random tag, so that a definition cannot contain the closing dollar quote.
-        alone, setup = statement.sql.strip(b";\n").decode("latin-1"), ""
+        alone = statement.sql.strip(b";\n").decode("latin-1")
+        setup = ""
         if statement.outline.startswith(b"REFRESH") and (owner := _OWNER.search(statement.comments)):
             setup = adopt_sql(settings.of_roles(owner[1].decode(errors="replace")))
         return _TRYING.format(tag=tag, statement=alone, setup=setup, marker=SKIP_MARKER).encode("latin-1")

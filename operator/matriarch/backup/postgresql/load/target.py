@@ -52,7 +52,8 @@ def names_for(restore_id: str, name: str, index: int) -> tuple[str, str]:
     """Return the temporary name and the name for the replaced database. They are the same in every attempt."""
     short = hashlib.sha256(restore_id.encode()).hexdigest()[:10]
     max_length = 63 - len(BEFORE) - len(short)
-    kept, own = name, short
+    kept = name
+    own = short
     # Hash the name to distinguish truncated names. Shorter names keep the form that older releases used.
     if len(name.encode()) > max_length:
         kept = name.encode()[:max_length].decode(errors="ignore")

@@ -216,7 +216,8 @@ async def read_large_objects(session: Session) -> LargeObjects:
 
 async def _hash_large_objects(session: Session, piece: int | None) -> str:
     """Hash all large objects, in pieces of `piece` bytes as in the manifest, or whole if it is None."""
-    values, objects = "oid, pg_catalog.lo_get(oid)", "pg_catalog.pg_largeobject_metadata"
+    values = "oid, pg_catalog.lo_get(oid)"
+    objects = "pg_catalog.pg_largeobject_metadata"
     if piece is not None:
         # An empty object has one piece too. Reading by offset fills holes, which a restore does not preserve.
         values = f"oid, at, pg_catalog.lo_get(oid, at, {piece})"

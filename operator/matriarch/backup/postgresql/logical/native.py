@@ -26,7 +26,8 @@ def load(prefix: Path = Path(sys.prefix)) -> ctypes.CDLL | None:
         library = ctypes.CDLL(str(prefix / "lib" / "matriarch" / f"native-{made}.so"))
     except OSError:
         return None
-    size, numbers = ctypes.c_size_t, ctypes.POINTER(ctypes.c_uint64)
+    size = ctypes.c_size_t
+    numbers = ctypes.POINTER(ctypes.c_uint64)
     library.matriarch_rowsum.argtypes = [ctypes.c_void_p, size, numbers, numbers, ctypes.POINTER(size)]
     library.matriarch_rowsum.restype = size
     library.matriarch_mixed.argtypes = [numbers, size, numbers]

@@ -59,12 +59,14 @@ async def dump_roles(session: Session) -> RolesText:
     settings = defaultdict(list)
     for setting in await read_stored_settings(session, [""]):
         settings[setting.role].append(f"{setting.set_sql()};")
-    granted, labels = await _parameters(session), await _labels(session)
+    granted = await _parameters(session)
+    labels = await _labels(session)
 
     # The databases contain grants to the operator's roles, so a server without the operator needs those roles to load
     # the dump. A server initialized with another superuser name also lacks postgres, and event triggers must be owned
     # by a superuser.
-    parts, memberships = [], []
+    parts = []
+    memberships = []
     for name, role in roles.items():
         if role.is_reserved and not name.startswith("pg_"):
             options = "SUPERUSER NOLOGIN" if name == "postgres" and role.superuser else "NOLOGIN"

@@ -19,7 +19,9 @@ BLOCK = 1 << 19  # Bytes processed at a time. numpy needs 100 bytes per line, so
 SLACK = 8  # Bytes past the end of the text that reading a word may touch.
 
 _MASK = (1 << 64) - 1
-_P, _Q, _R = 0x9E3779B97F4A7C15, 0xC2B2AE3D27D4EB4F, 0x165667B19E3779F9
+_P = 0x9E3779B97F4A7C15
+_Q = 0xC2B2AE3D27D4EB4F
+_R = 0x165667B19E3779F9
 _HEAD = b"COPY "
 
 
@@ -76,7 +78,9 @@ class RowChecksum:
 
     def _block(self, end: int) -> None:
         """Hash the complete lines in the buffer up to `end`. The remainder starts the next block or a long line."""
-        sums, longs, count = (ctypes.c_uint64 * 4)(), (ctypes.c_uint64 * (2 * BLOCK // LONG))(), ctypes.c_size_t()
+        sums = (ctypes.c_uint64 * 4)()
+        longs = (ctypes.c_uint64 * (2 * BLOCK // LONG))()
+        count = ctypes.c_size_t()
         if self._library is None:
             from matriarch.backup.postgresql.logical import row_checksum_numpy
 
@@ -106,7 +110,8 @@ class RowChecksum:
 
     def _add(self, hashes: list[int]) -> None:
         """Mix line hashes and add them to the sums."""
-        sums, some = (ctypes.c_uint64 * 4)(), (ctypes.c_uint64 * len(hashes))(*hashes)
+        sums = (ctypes.c_uint64 * 4)()
+        some = (ctypes.c_uint64 * len(hashes))(*hashes)
         if self._library is None:
             from matriarch.backup.postgresql.logical import row_checksum_numpy
 

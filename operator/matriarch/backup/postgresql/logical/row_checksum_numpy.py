@@ -18,7 +18,8 @@ _HALF = np.uint64(32)
 # Masks for the last word of a line, indexed by the line's length modulo 8.
 _TAIL = np.array([_MASK, *((1 << 8 * k) - 1 for k in range(1, 8))], dtype=np.uint64)
 _NEWLINE = 10
-_HEAD_WORD, _FIVE = np.uint64(int.from_bytes(b"COPY ", "little")), np.uint64((1 << 40) - 1)
+_HEAD_WORD = np.uint64(int.from_bytes(b"COPY ", "little"))
+_FIVE = np.uint64((1 << 40) - 1)
 
 Words = np.ndarray[Any, np.dtype[np.uint64]]
 
@@ -52,7 +53,9 @@ def _hash(words: Words, starts: Any, sizes: Any) -> Words:
     """Hash the lines. They are sorted longest first, so that the lines with words left always form a prefix."""
     counts = (sizes + 7) >> 3
     order = np.argsort(-counts.astype(np.int16), kind="stable")
-    starts, sizes, counts = starts[order], sizes[order], counts[order]
+    starts = starts[order]
+    sizes = sizes[order]
+    counts = counts[order]
     h: Words = (sizes + 1).astype(np.uint64) * _P
     most = int(counts[0])
     lines = np.searchsorted(-counts, -np.arange(1, most + 1), side="right").tolist()

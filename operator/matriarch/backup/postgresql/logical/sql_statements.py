@@ -79,7 +79,10 @@ class Statements:
     def next(self) -> Statement | None:
         """Return the next statement, or None at the end. After COPY … FROM stdin, consume `rows` first."""
         outline: list[bytes] = []
-        at, start, depth, bodies = self._from, 0, 0, 0
+        at = self._from
+        start = 0
+        depth = 0
+        bodies = 0
         while True:
             found = _TOKEN.match(self._data, at)
             if found is None or found.end() == len(self._data):  # The token may continue in the next chunk.
@@ -91,7 +94,9 @@ class Statements:
                     if outline or at != len(self._data):
                         raise _not_understood(self._data[at:] or b"its end")
                     return None
-            kind, token, at = found.lastgroup, found[0], found.end()
+            kind = found.lastgroup
+            token = found[0]
+            at = found.end()
             if kind == "blank":
                 continue
             if not outline:
@@ -112,8 +117,10 @@ class Statements:
 
     def rows(self) -> Iterator[bytes]:
         """Yield the data that follows COPY … FROM stdin, including the end-of-data line."""
-        data, at_line_start = self._data[self._from :], True
-        self._data, self._from = b"", 0
+        data = self._data[self._from :]
+        at_line_start = True
+        self._data = b""
+        self._from = 0
         while True:
             if at_line_start and data.startswith(_ROWS_END):
                 end = len(_ROWS_END)
@@ -137,22 +144,26 @@ class Statements:
     def rest(self) -> Iterator[bytes]:
         """Yield the remaining text unchanged, starting at the statement that `next` could not parse."""
         yield self._data[self._from :]
-        self._data, self._from = b"", 0
+        self._data = b""
+        self._from = 0
         yield from map(bytes, self._pieces)
 
     def _more(self) -> bool:
         """Read more input and move the current statement to the start of the buffer. Return False at the end."""
         held = self._data[self._from :]
-        pieces, size = [held], 0
+        pieces = [held]
+        size = 0
         # Double the buffer, so that a long statement is not rescanned too often.
         while size <= len(held) and (piece := next(self._pieces, None)) is not None:
             pieces.append(bytes(piece))
             size += len(piece)
-        self._data, self._from = b"".join(pieces), 0
+        self._data = b"".join(pieces)
+        self._from = 0
         return size > 0
 
     def _cut(self, end: int, outline: bytes, start: int) -> Statement:
-        begin, self._from = self._from, end
+        begin = self._from
+        self._from = end
         return Statement(self._data[begin:end], outline, start)
 
 

@@ -57,9 +57,11 @@ def identifiers(text: str) -> list[str]:
 
 def read_statements(pieces: Iterable[bytes | memoryview]) -> Iterator[DumpStatement]:
     """Yield the statements of a UTF-8 dump. Raises Corrupt or Refused."""
-    statements, entry = Statements(pieces), DumpEntry()
+    statements = Statements(pieces)
+    entry = DumpEntry()
     for statement in statements:
-        sql, outline = statement.portable().sql.decode(), statement.outline.decode()
+        sql = statement.portable().sql.decode()
+        outline = statement.outline.decode()
         entry = read_entry(statement.comments.decode()) or entry
         rows = statements.rows() if outline.startswith("COPY ") else None
         yield DumpStatement(entry, sql.strip(), outline, rows)

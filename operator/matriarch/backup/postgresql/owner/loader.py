@@ -40,9 +40,12 @@ class SchemaLoader:
         untouched: Sequence[int],
     ) -> None:
         """`untouched` has the OIDs of the relations that must not be written."""
-        self._session, self._scope, self._settings = session, scope, settings
+        self._session = session
+        self._scope = scope
+        self._settings = settings
         self._search_path = settings.for_rows()["search_path"]
-        self._missing_roles, self._untouched = set(missing_roles), untouched
+        self._missing_roles = set(missing_roles)
+        self._untouched = untouched
         self._last: list[DumpStatement] = []
         self._owners: list[str] = []
         self._notes: defaultdict[str, list[str]] = defaultdict(list)
@@ -57,7 +60,8 @@ class SchemaLoader:
             else:
                 schema, table, *columns = identifiers(statement.sql)[1:-2]  # COPY … FROM stdin
                 if schema == "pg_temp":  # See dump/protected_views.py.
-                    schema, table = statement.entry.schema or "", statement.entry.name
+                    schema = statement.entry.schema or ""
+                    table = statement.entry.name
                 await self.copy(schema, table, columns, statement.rows)
 
     async def copy(self, schema: str, table: str, columns: Sequence[str] | None, rows: Iterator[bytes]) -> None:
@@ -115,7 +119,8 @@ class SchemaLoader:
                 pass
 
     async def _run(self, statement: DumpStatement) -> None:
-        sql, entry = statement.sql, statement.entry
+        sql = statement.sql
+        entry = statement.entry
         if sql.startswith("SELECT pg_catalog.setval("):  # A rollback would not undo this on an existing sequence.
             if not await self._session.fetchval(_WRITABLE, entry.schema, entry.name, self._untouched):
                 self._notes[_SKIPPED].append(str(entry))

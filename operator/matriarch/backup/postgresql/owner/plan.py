@@ -42,7 +42,8 @@ class RestoreScope:
 
 
 def action_for(statement: DumpStatement, scope: RestoreScope) -> LoadAction:
-    entry, outline = statement.entry, statement.outline
+    entry = statement.entry
+    outline = statement.outline
     if _IGNORED.match(outline):
         return LoadAction.IGNORE
     if outline.startswith("SET SESSION AUTHORIZATION "):

@@ -150,9 +150,11 @@ async def keep_rows(
 
 async def _check_can_keep(session: Session) -> None:
     if not await session.fetchval("SELECT has_database_privilege(current_database(), 'CREATE')"):
-        obstacle, reason = "this role may not create a schema", Reason.PERMISSION_DENIED
+        obstacle = "this role may not create a schema"
+        reason = Reason.PERMISSION_DENIED
     elif name := await session.fetchval("SELECT pubname FROM pg_publication WHERE puballtables"):
-        obstacle, reason = f"the publication {name} would send the copies to its subscribers", Reason.TARGET_NOT_EMPTY
+        obstacle = f"the publication {name} would send the copies to its subscribers"
+        reason = Reason.TARGET_NOT_EMPTY
     else:
         return
     raise Refused(

@@ -68,7 +68,8 @@ async def restore_as_owner(
             reason=Reason.PERMISSION_DENIED,
         )
     (database,) = selected
-    name, renamed = database.name, request.task.renamed or {}
+    name = database.name
+    renamed = request.task.renamed or {}
     if name in renamed:
         name = naming.target_names([name], [name], renamed)[name]
     return await restore_schemas(request, server, facts, opened, database, name, SchemaRestore)
@@ -131,7 +132,8 @@ async def _commit(transaction: Transaction) -> None:
 
 
 def _explain(error: Exception) -> MatriarchError:
-    state, cause = getattr(error, "sqlstate", "08")[:2], safe_error_text(error)
+    state = getattr(error, "sqlstate", "08")[:2]
+    cause = safe_error_text(error)
     is_transient = state in ("08", "53", "57", "58")
     if not is_transient and (state == "22" or getattr(error, "context", None)):  # a data error, or one in a function
         cause = without_row_values(cause)
@@ -185,10 +187,13 @@ class _Backup:
 
     def check(self) -> _Contents:
         """Read and verify the whole backup, and return the names in it."""
-        request, sections = self.request, {"roles": b"", "create": b""}
+        request = self.request
+        sections = {"roles": b"", "create": b""}
         request.tracker.step("Checking", bytes_total=self.opened.body.size)
-        schemas, large_objects = set[str](), set[int]()
-        user_tables, has_other_rows = {(table.schema, table.name) for table in self.database.tables}, False
+        schemas = set[str]()
+        large_objects = set[int]()
+        user_tables = {(table.schema, table.name) for table in self.database.tables}
+        has_other_rows = False
         with failed_checks.recording(request.store, self.opened.manifest, Depth.READ):
             for statement in read_statements(self.sql(sections)):
                 if statement.entry.schema:
@@ -223,7 +228,8 @@ class _Backup:
         splitter.finish()
 
     async def load(self, loader: SchemaLoader, server: Server, moved: list[MovedRows]) -> None:
-        store, tracker = self.request.store, self.request.tracker
+        store = self.request.store
+        tracker = self.request.tracker
         tracker.step("Loading", bytes_total=self.opened.body.size)
         await loader.load(reorder(self.sql(), moved))
         parts = [part for part in self.opened.details.parts if part.database == self.database.name]
@@ -245,13 +251,21 @@ class SchemaRestore:
         self, backup: _Backup, contents: _Contents, server: Server, facts: ServerFacts, session: Session, name: str, *,
         created: bool,
     ) -> None:  # fmt: skip
-        self._backup, self._contents, self._database = backup, contents, backup.database
-        self._server, self._facts, self._session, self._name, self._created = server, facts, session, name, created
-        self._task, self._tracker = backup.request.task, backup.request.tracker
+        self._backup = backup
+        self._contents = contents
+        self._database = backup.database
+        self._server = server
+        self._facts = facts
+        self._session = session
+        self._name = name
+        self._created = created
+        self._task = backup.request.task
+        self._tracker = backup.request.tracker
         self.warnings: list[str] = []
 
     async def run(self) -> RestoreResult:
-        session, properties = self._session, self._database.properties
+        session = self._session
+        properties = self._database.properties
         self._tracker.step("Replacing")
         scope, objects = await self._read_scope()
         defaults = await privileges.suspend_defaults(session, scope.schemas, discard_in_schemas=scope.same_database)
@@ -304,7 +318,8 @@ class SchemaRestore:
 
     async def _read_scope(self) -> tuple[RestoreScope, list[replaced.SchemaObject]]:
         """Return what to restore, and the objects to replace."""
-        existing, saved = await read_schemas(self._session), self._contents.schemas
+        existing = await read_schemas(self._session)
+        saved = self._contents.schemas
         schemas = saved - {schema.name for schema in existing if schema.kept or not schema.own}
         self._warn(
             "These schemas of the backup were not restored, because they belong to other roles",
@@ -360,7 +375,8 @@ class SchemaRestore:
         """Return the statements that give a new database the backup's settings and privileges."""
         if not self._created:
             return []
-        properties, owner = self._database.properties, await self._session.fetchval("SELECT current_user")
+        properties = self._database.properties
+        owner = await self._session.fetchval("SELECT current_user")
         grants = properties.grants and tuple(
             replace(grant, grantee=owner) if grant.grantee == properties.owner else grant for grant in properties.grants
         )
@@ -368,7 +384,8 @@ class SchemaRestore:
 
     async def _compare(self, scope: RestoreScope, untouched: set[tuple[str, str]]) -> Database:
         """Compare the restored part of the database with the manifest, and return that part."""
-        session, database = self._session, self._database
+        session = self._session
+        database = self._database
 
         def ignored(schema: str, name: str) -> bool:
             return schema not in scope.schemas or (schema, name) in untouched

@@ -53,14 +53,16 @@ class Writer:
 
     def __init__(self, root: Path, file: File, where: list[Span]) -> None:
         self.fd = _open(root, file)
-        self._where, self._next = where, 0
+        self._where = where
+        self._next = 0
 
     def write(self, data: memoryview, position: int) -> None:
         """Write the needed parts of `data`, which starts at `position` in the piece. Calls must be in piece order."""
         end = position + len(data)
         while self._next < len(self._where):
             span = self._where[self._next]
-            begin, stop = max(span.at, position), min(span.at + span.size, end)
+            begin = max(span.at, position)
+            stop = min(span.at + span.size, end)
             if begin < stop:
                 self._put(data[begin - position : stop - position], span.offset + begin - span.at)
             if span.at + span.size > end:
@@ -70,7 +72,8 @@ class Writer:
     def _put(self, data: memoryview, offset: int) -> None:
         while data:
             count = os.pwrite(self.fd, data, offset)
-            data, offset = data[count:], offset + count
+            data = data[count:]
+            offset = offset + count
 
     def close(self, *, good: bool = True) -> None:
         """Close the file. If `good` is False, skip writeback, because the data will be written again."""

@@ -45,9 +45,13 @@ def after_replay(found: list[Evidence], body: Body, archive: Archive, route: Rou
 
 def _of_backup(body: Body) -> Evidence:
     if body.physical is None:
-        timeline, lsn, time = body.origin.timeline, body.snapshot_lsn, body.started
+        timeline = body.origin.timeline
+        lsn = body.snapshot_lsn
+        time = body.started
     else:
-        timeline, lsn, time = body.physical.timeline, body.physical.stop_lsn, body.finished
+        timeline = body.physical.timeline
+        lsn = body.physical.stop_lsn
+        time = body.finished
     return Evidence(f"backup {body.id}", WalPosition(timeline, parse_lsn(lsn)), parse_timestamp(time))
 
 

@@ -41,7 +41,9 @@ class MemberFolder:
     """One member's backups, WAL and records."""
 
     def __init__(self, job: Job, member: str, system: str) -> None:
-        self._job, self.member, self.system = job, member, system
+        self._job = job
+        self.member = member
+        self.system = system
         self.path = f"{job.spec.cluster.namespace}/{job.spec.cluster.name}-{member}-{system}"
         self.store = open_store(job.spec.required_store.below(self.path), job.stop)
 
@@ -132,7 +134,8 @@ def _first_member(job: Job, task: LocateTask) -> MemberFolder:
 
 def _describe(folder: MemberFolder, record: PointRecord, page: int = 0) -> Located:
     packed = pack(record.spec)
-    text, pages = packed[page * PAGE : (page + 1) * PAGE], -(-len(packed) // PAGE)
+    text = packed[page * PAGE : (page + 1) * PAGE]
+    pages = -(-len(packed) // PAGE)
     return Located(folder=folder.path, name=record.name, time=record.created, spec=text, pages=pages)
 
 
@@ -169,7 +172,8 @@ def _locate_writer(job: Job, first: MemberFolder, record: PointRecord | None, ta
     target = Target("time", task.time) if task.time else LATEST
     others = [m for m in record.members if m.name != first.member] if record else []
     active_from = datetime.fromisoformat(record.created) + _JOIN_ARCHIVED if record else None
-    found, errors = [], []
+    found = []
+    errors = []
     for folder in (first, *(MemberFolder(job, m.name, m.system) for m in others)):
         try:
             source, route = folder.plan(target, target)

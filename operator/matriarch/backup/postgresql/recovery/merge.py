@@ -62,7 +62,8 @@ def spans(piece: Piece, place: Destination) -> list[Span]:
     starts = [0, *breaks.tolist()] if len(index) else []
     found = []
     for start, stop in pairwise([*starts, len(index)]):  # There are no pairs if no page is needed.
-        at, offset = int(index[start]) * PAGE, int(pages[start]) * PAGE
+        at = int(index[start]) * PAGE
+        offset = int(pages[start]) * PAGE
         size = min((stop - start) * PAGE, piece.size - at, place.limit - offset)
         found.append(Span(at, size, offset))
     return found
@@ -72,7 +73,8 @@ class _Open:
     """An incomplete file. Some pages in its first `limit` bytes have no source yet."""
 
     def __init__(self, file: File) -> None:
-        self.file, self.limit = file, file.size
+        self.file = file
+        self.limit = file.size
         self._bits: bytes | None = None  # Bitmap of the pages that have a source, or None if no page has one.
         self._count = -(-file.size // PAGE)
 

@@ -91,7 +91,9 @@ def plan_recovery(
     """
     target = target_of(moment)
     store.check()
-    archive, name, choice = None, wanted, ""
+    archive = None
+    name = wanted
+    choice = ""
     if wanted == "latest":
         archive = read_archive(store, keys) if moment.kind != "backup" else None
         found, choice = choose_backup(store, keys, target, archive or Archive(histories={}, segments={}))
@@ -102,7 +104,8 @@ def plan_recovery(
     unpacking.merge_chain(store, opened, keys)  # This checks the parents of an incremental backup too.
     if moment.kind == "backup":
         return RecoveryPlan(opened, target, None, None)
-    known, end = _written(written) if written is not None else None, time.monotonic() + HOLE_WAIT
+    known = _written(written) if written is not None else None
+    end = time.monotonic() + HOLE_WAIT
     archive = archive or read_archive(store, keys, int(opened.body.origin.system_identifier))
     while _may_be_uploading(store, archive, opened, target, known) and time.monotonic() < end:
         pause(_LOOK)
@@ -185,7 +188,8 @@ def await_archived(
     store: Store, keys: tuple[Kek, ...], written: WalPoint, pause: Callable[[float], None], within: float = WAIT
 ) -> bool:
     """Wait until the segment that ends at `written` is archived. Return False on timeout."""
-    wanted, end = _written(written), time.monotonic() + within
+    wanted = _written(written)
+    end = time.monotonic() + within
     store.check()
     while (wanted.timeline, (wanted.lsn - 1) // SEGMENT_SIZE) not in read_listing(store).segments:
         if time.monotonic() > end:

@@ -71,7 +71,8 @@ async def replay(place: TemporaryServer, tracker: ProgressTracker, *, own: bool)
     Raises NotReached, Corrupt (RestoreFailed, ObjectCorrupt) or Refused if a retry cannot help, and Unavailable
     otherwise.
     """
-    place.overrides, place.forwards_log = _settings((await place.read_control()).critical), True
+    place.overrides = _settings((await place.read_control()).critical)
+    place.forwards_log = True
     try:
         await place.start()
         last, disabled, closed = await _disable_subscriptions(place, own)

@@ -168,7 +168,8 @@ def _is_omitted(request: PhysicalRestoreRequest, file: File) -> bool:
 
 
 def _fill(request: PhysicalRestoreRequest, contents: FileMap, sources: Sequence[SourcePack]) -> None:
-    root, tracker = request.directory, request.tracker
+    root = request.directory
+    tracker = request.tracker
     if request.omitted:
         sources = [
             replace(source, places=needed)

@@ -52,7 +52,8 @@ def check_directories(old: Path, new: Path) -> None:
             "without reuse.",
             reason=Reason.BAD_SPEC,
         ) from None
-    there, here = old.resolve(), new.resolve()
+    there = old.resolve()
+    here = new.resolve()
     if there.is_relative_to(here) or here.is_relative_to(there):
         raise Refused(
             f"Cannot reuse files from {old} because it overlaps the destination {new}; restore into a "
@@ -65,7 +66,8 @@ class ExistingDirectory:
     """The directory from which data is reused."""
 
     def __init__(self, root: int) -> None:
-        self._root, self._clones = root, True
+        self._root = root
+        self._clones = True
 
     def open(self, path: str) -> int | None:
         """Open a regular file without following symbolic links. Return None if that fails."""
@@ -138,7 +140,8 @@ def copy_pack(
     wanted = [(piece, source.places[piece.at]) for _, piece in source.pieces if piece.at in source.places]
     if not all(old.reaches(place.file.path, piece.end) for piece, place in wanted):
         return None
-    buffer, taken = memoryview(bytearray(FRAME)), 0
+    buffer = memoryview(bytearray(FRAME))
+    taken = 0
     for piece, place in wanted:
         fd = old.open(place.file.path)
         if fd is None:
@@ -161,7 +164,9 @@ def _take_piece(
     buffer: memoryview,
     on_read: Callable[[int], None],
 ) -> bool:
-    to, digest, good = writer(piece, place), hashlib.sha256(), False
+    to = writer(piece, place)
+    digest = hashlib.sha256()
+    good = False
     try:
         for part in parts(piece, place, os.fstatvfs(to.fd).f_bsize):
             cloned = part.clone and old.clone(fd, to.fd, part.span)

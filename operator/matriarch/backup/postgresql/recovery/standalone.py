@@ -79,7 +79,8 @@ def write_local_hba(root: Path) -> None:
     """
     if not (root / "postgresql.conf").exists():
         (root / "postgresql.conf").touch(mode=0o600)
-    rules, before = root / "pg_hba.conf", root / "pg_hba.conf.source"
+    rules = root / "pg_hba.conf"
+    before = root / "pg_hba.conf.source"
     if rules.exists():
         rules.rename(before)
     rules.touch(mode=0o600)

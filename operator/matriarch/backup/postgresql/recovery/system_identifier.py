@@ -27,7 +27,8 @@ _LIMIT = 600.0  # Seconds allowed for pg_resetwal, which has to remove the old W
 def new_identifier() -> int:
     """Generate an identifier as initdb does, from seconds, microseconds and 12 bits of the process ID."""
     now = time.time_ns()
-    seconds, micros = now // 10**9, now // 1000 % 10**6
+    seconds = now // 10**9
+    micros = now // 1000 % 10**6
     return seconds << 32 | micros << 12 | os.getpid() & 0xFFF
 
 

@@ -66,7 +66,8 @@ def merge_chain(
     """
     with failed_checks.recording(store, opened.manifest, Depth.READ, is_complete=False):
         first, newest = read_map(store, opened)
-        merge, sources = Merge(newest), list[SourcePack]()
+        merge = Merge(newest)
+        sources = list[SourcePack]()
         for link in lineage.links(store, opened, keys, known):
             sealing, contents = (first, newest) if link is opened else read_map(store, link)
             try:
@@ -172,7 +173,8 @@ class _Flow:
     def __init__(
         self, pack: Pack, pieces: tuple[tuple[File, Piece], ...], writer: Callable[[Piece], file_writer.Writer | None]
     ) -> None:
-        self._pack, self._make = pack, writer
+        self._pack = pack
+        self._make = writer
         self._pieces: Iterator[tuple[File, Piece]] = iter(pieces)
         self._now: tuple[File, Piece] | None = None
         self._writer: file_writer.Writer | None = None
@@ -199,7 +201,8 @@ class _Flow:
         if self._now is None:
             return False
         self._writer = self._make(self._now[1])
-        self._digest, self._done = hashlib.sha256(), 0
+        self._digest = hashlib.sha256()
+        self._done = 0
         return True
 
     def _end(self) -> None:

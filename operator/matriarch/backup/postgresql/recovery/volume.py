@@ -55,7 +55,8 @@ def _destination(task: RecoverTask) -> Path:
 async def recover(job: Job, task: RecoverTask) -> RecoverResult:
     """Recover onto the volume, or return the result of an earlier run of the same Restore. Raises MatriarchError."""
     source = RecoverySource.of_job(job, task.volume, allow_unencrypted=task.allow_unencrypted)
-    pgdata, new = source.folder / "pgdata", source.folder / "pgdata.new"
+    pgdata = source.folder / "pgdata"
+    new = source.folder / "pgdata.new"
     async with locked(source.folder), temporary_server(data=new) as place:
         if (done := _done(task)) is not None:
             return done
@@ -151,7 +152,8 @@ def _is_own(task: RecoverTask, way: RecoveryPlan) -> bool:
     Either identity may match, because an in-place Restore changes the system identifier, and deleting and adopting the
     cluster changes its UID.
     """
-    replaced, origin = task.replaced, way.opened.body.origin
+    replaced = task.replaced
+    origin = way.opened.body.origin
     if replaced is None:
         return False
     return origin.system_identifier == replaced.system_identifier or (origin.cluster_uid or None) == replaced.uid
@@ -179,7 +181,8 @@ async def _replay_to_target_or_end(way: RecoveryPlan, new: Path, run: Callable[[
 
 async def _finish(task: RecoverTask, way: RecoveryPlan, place: TemporaryServer, replayed: Replayed) -> RecoverResult:
     """Check the stopped server's data, and give it a system identifier of its own."""
-    control, physical = await place.read_control(), way.opened.body.physical
+    control = await place.read_control()
+    physical = way.opened.body.physical
     assert physical is not None
     if task.moment.kind == "latest" and way.route is not None and way.route.goes_on_after(replayed.lsn):
         raise Unavailable(

@@ -49,7 +49,8 @@ async def select_tables(session: Session, typed: Sequence[str], *, has_unlogged_
         for schema, name, is_copy in await session.fetch(_RELATIONS, COPY_MARK)
         if not is_copy or f"{schema}.{name}" in typed  # an earlier copy must not make a name ambiguous
     ]
-    pending, tables = resolve_tables(typed, known), dict[TableName, SourceTable]()
+    pending = resolve_tables(typed, known)
+    tables = dict[TableName, SourceTable]()
     while pending:
         name = pending.pop(0)
         facts = await read_table(session, name)

@@ -61,7 +61,8 @@ async def restore_tables(live: Server, database: str, source: RecoverySource, ta
 
 async def _restore_tables(live: Server, database: str, source: RecoverySource, task: TablesTask) -> TablesResult:
     source.tracker.step("Checking")
-    store, replays = source.open(), task.moment.kind != "backup"
+    store = source.open()
+    replays = task.moment.kind != "backup"
     opened = await asyncio.to_thread(
         find_trusted, store, task.backup, source.keys, task.allow_unencrypted, "physical" if replays else None
     )
@@ -116,7 +117,8 @@ async def _backup_session(backup: _RestoredBackup) -> AsyncIterator[Session]:
 
 async def _switch_wal(session: Session, opened: OpenedManifest, task: TablesTask) -> WalPoint | None:
     """Close the current segment if the backup is of this server. A recent target is not in the archive before that."""
-    facts, time = await read_server_facts(session), task.moment.value if task.moment.kind == "time" else None
+    facts = await read_server_facts(session)
+    time = task.moment.value if task.moment.kind == "time" else None
     if not facts.superuser or facts.system_identifier != opened.body.origin.system_identifier:
         return None
     is_useful = "SELECT current_setting('archive_mode') <> 'off' AND coalesce($1::text::timestamptz < now(), true)"
@@ -169,7 +171,8 @@ async def _loaded(
         trust_source=task.trust_source,
         amcheck=False,
     )
-    tracker, major = source.tracker, opened.body.origin.major
+    tracker = source.tracker
+    major = opened.body.origin.major
     await asyncio.to_thread(_require_server_programs, major)
     async with temporary_server(source.folder) as place:
         place.overrides |= {"fsync": "off", "full_page_writes": "off"}

@@ -69,7 +69,8 @@ class TableTransfer:
 
     async def run(self, tables: Sequence[SourceTable], origin: str) -> tuple[RestoredTable, ...]:
         """Create, fill and verify all copies, in a transaction that the caller has begun."""
-        live, schema = self.live, self.task.into_schema
+        live = self.live
+        schema = self.task.into_schema
         names = copy_names([table.name for table in tables])
         await live.execute("SELECT pg_advisory_xact_lock(hashtextextended('matriarch tables ' || $1, 0))", schema)
         await access.check_schema(live, schema)
@@ -128,14 +129,16 @@ class TableTransfer:
 
     async def _fill(self, copy: _Copy) -> int:
         """Stream the rows, read them back, and return their number. Raises Corrupt if they differ."""
-        sent, stored = RowChecksum(), RowChecksum()
+        sent = RowChecksum()
+        stored = RowChecksum()
 
         async def count(chunk: bytes) -> None:
             self.stop.check()
             sent.update(chunk)
             await asyncio.to_thread(self.tracker.add, len(chunk))
 
-        columns, encoding = [column.name for column in copy.columns], transfer_encoding(self.source, self.live)
+        columns = [column.name for column in copy.columns]
+        encoding = transfer_encoding(self.source, self.live)
         await copy_rows(self.source, self.live, copy.name, columns, query=copy.source_query, on_chunk=count)
         await read_copy_text(self.live, copy.select_from(copy.name.sql), stored.update, encoding)
         if (stored.rows, stored.digest()) != (sent.rows, sent.digest()):

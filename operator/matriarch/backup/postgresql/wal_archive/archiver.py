@@ -103,8 +103,10 @@ class Archiver:
         leads: bool | None = None,
         patience: float = 45.0,
     ) -> None:
-        self._folder, self._open_repository = folder, open_repository
-        self._parallel, self._patience = parallel, patience
+        self._folder = folder
+        self._open_repository = open_repository
+        self._parallel = parallel
+        self._patience = patience
         self.leads = leads
         self.flushed: WalPosition | None = None  # None while PostgreSQL is not running.
         self._followed_until = time.time()
@@ -119,7 +121,8 @@ class Archiver:
         self._count = self._bytes = 0
         self._last: WalName | None = None
         self._last_at: float | None = None
-        self._error, self._reason = "", ""
+        self._error = ""
+        self._reason = ""
         self._failing_since: float | None = None
 
     async def run(self) -> None:
@@ -131,7 +134,8 @@ class Archiver:
         checked = 0.0
         while True:
             await asyncio.sleep(LOOK_EVERY)
-            since, now = self._complete_until, time.time()
+            since = self._complete_until
+            now = time.time()
             if not self.leads or since is None or now - max(since, checked) < IDLE_AFTER:
                 continue
             checked = now
@@ -141,12 +145,15 @@ class Archiver:
                 log.warning("cannot store the idle record, so a segment is archived instead: %s", error)
                 continue
             if until is not None and until > since and self._complete_until == since:
-                self._complete_until, self._last_at = until, time.time()
+                self._complete_until = until
+                self._last_at = time.time()
                 checked = until  # The agent's deadline also counts from this time, which can be seconds ago.
 
     def _store_idle_record(self) -> float | None:
         """Return the time in the new record, or None if there may be writes that are not archived."""
-        repository, last, flushed = self._repository, self._last, self.flushed
+        repository = self._repository
+        last = self._last
+        flushed = self.flushed
         if repository is None or last is None or flushed is None or self._folder.ready():
             return None
         (current,) = following(last, 1)
@@ -160,13 +167,16 @@ class Archiver:
 
     async def _fill_gaps(self) -> None:
         """Compare pg_wal with the store regularly, and at once on a new timeline."""
-        due, timeline = 0.0, 0
+        due = 0.0
+        timeline = 0
         while True:
             await asyncio.sleep(LOOK_EVERY)
-            flushed, repository = self.flushed, self._repository
+            flushed = self.flushed
+            repository = self._repository
             if flushed is None or repository is None or (time.monotonic() < due and flushed.timeline == timeline):
                 continue
-            due, timeline = time.monotonic() + COMPARE_EVERY, flushed.timeline
+            due = time.monotonic() + COMPARE_EVERY
+            timeline = flushed.timeline
             try:
                 await asyncio.to_thread(fill_gaps, self._folder, repository, flushed)
             except (MatriarchError, OSError, ValueError) as error:
@@ -200,7 +210,8 @@ class Archiver:
         name = parse(text)
         if name is None:
             return ArchiveResponse("no", f"{text} is not a valid WAL archive file name")
-        state, until = self._state, time.monotonic() + self._patience
+        state = self._state
+        until = time.monotonic() + self._patience
         known = await self._in_thread(lambda: self._folder.identify(name))
         if known is None or (known.device, known.inode) != (device, inode):
             return ArchiveResponse("no", f"{text} is not in the pg_wal directory that this archiver serves")
@@ -227,15 +238,18 @@ class Archiver:
 
     def set_role(self, *, leads: bool, flushed: WalPosition | None) -> None:
         if not self.leads:
-            self._followed_until, self._complete_until = time.time(), None
-        self.leads, self.flushed = leads, flushed
+            self._followed_until = time.time()
+            self._complete_until = None
+        self.leads = leads
+        self.flushed = flushed
 
     async def store_last(self, text: str, lsn: int) -> ArchiveResponse:
         """Store the final segment of a demoted cluster as a partial segment, up to the shutdown record at `lsn`.
 
         That segment will never be full, and a cluster that follows the archive needs the record in order to take over.
         """
-        segment, repository = parse(text), self._repository
+        segment = parse(text)
+        repository = self._repository
         if segment is None or segment.kind != "segment" or repository is None:
             return ArchiveResponse("no", f"{text} cannot be archived now")
         last = WalName(f"{text}.partial", "partial")
@@ -327,7 +341,8 @@ class Archiver:
         state.errors = {n: e for n, e in state.errors.items() if n in names}
 
     async def _adopt_histories(self) -> None:
-        repository, state = self._repository, self._state
+        repository = self._repository
+        state = self._state
         assert repository is not None
         for timeline in wanted_histories(self._seen()):
             name = parse(history_file(timeline))
@@ -409,10 +424,13 @@ class Archiver:
         if name.kind == "segment" and (self._last is None or name.text > self._last.text):
             self._last = name
         if not state.errors:
-            self._error, self._reason, self._failing_since = "", "", None
+            self._error = ""
+            self._reason = ""
+            self._failing_since = None
 
     def _failed(self, name: WalName, error: MatriarchError) -> None:
-        state, now = self._state, time.monotonic()
+        state = self._state
+        now = time.monotonic()
         reason = getattr(error, "reason", "")
         pause = state.pauses.get(name.text, Backoff())
         if reason == ArchiveReason.NOT_YET:

@@ -39,7 +39,9 @@ class ArchiveScan:
     """The runs of stored segments along one timeline history. All calls block."""
 
     def __init__(self, store: Store, place: str, history: tuple[Switch, ...]) -> None:
-        self._store, self._place, self.history = store, place, history
+        self._store = store
+        self._place = place
+        self.history = history
         first = history[0].parent if history else 1
         self._begins = [(first, 0), *((switch.timeline, switch.lsn // SEGMENT_SIZE) for switch in history)]
         self._runs: list[_Run] = []
@@ -103,7 +105,8 @@ class ContinuityWatch:
         self.latest: ContinuousWal | None = None
 
     def use_store(self, store: Store) -> None:
-        self._store, self._scan = store, None
+        self._store = store
+        self._scan = None
 
     async def run(self, read_report: Callable[[], ArchiverReport]) -> None:
         """Run until cancelled. After a failure, the next upload causes another attempt."""

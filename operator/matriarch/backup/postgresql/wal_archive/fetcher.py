@@ -61,7 +61,9 @@ class Fetcher:
         parallel: int = 4,
         patience: float = PATIENCE,
     ) -> None:
-        self._open_repository, self._own_system, self._spool = open_repository, own_system, spool
+        self._open_repository = open_repository
+        self._own_system = own_system
+        self._spool = spool
         self._ahead = max(0, prefetch // SEGMENT_SIZE)
         self._patience = patience
         self._repository: WalRepository | None = None
@@ -74,7 +76,8 @@ class Fetcher:
         name = parse(text)
         if name is None:
             return FetchResult("no", f"{text} is not a valid WAL archive file name")
-        end, pauses = time.monotonic() + self._patience, backoffs(0.5, 10.0)
+        end = time.monotonic() + self._patience
+        pauses = backoffs(0.5, 10.0)
         while True:
             try:
                 found = await self._get(name)

@@ -55,7 +55,8 @@ class ArchiveFollower(Fetcher):
         self._system = own_system
         self.closed = False
         """If True, no more files are delivered, so PostgreSQL promotes with exactly the WAL that it has."""
-        self._timeline, self._line = 0, tuple[Switch, ...]()
+        self._timeline = 0
+        self._line = tuple[Switch, ...]()
         self._looked = -LINE_EVERY
         self._line_of: float | None = None  # When the timeline history was last read from the store.
         self._looking = asyncio.Lock()
@@ -121,7 +122,10 @@ class ArchiveFollower(Fetcher):
         if absent is not None and now < absent[2].until:
             return False
         if await self._get(name):
-            self._absent, self._at_end, self._gap, self._given = None, None, "", name.text
+            self._absent = None
+            self._at_end = None
+            self._gap = ""
+            self._given = name.text
             self._errors.pop("file", None)
             await self._look_ahead(name)
             return True
@@ -214,7 +218,8 @@ class ArchiveFollower(Fetcher):
         return any(repository.goes_on_after(WalName(name, "segment")) for name in names)
 
     def _check_owner(self, repository: WalRepository) -> None:
-        here, there = str(self._system()), repository.owner()
+        here = str(self._system())
+        there = repository.owner()
         if there is None:
             raise Refused(
                 f"{repository.address} is not a cluster's folder: correct replica.source.archive", reason="NoArchive"

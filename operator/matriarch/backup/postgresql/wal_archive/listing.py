@@ -50,7 +50,8 @@ class Listing:
 
 
 def read_listing(store: Store) -> Listing:
-    files, strange = [], []
+    files = []
+    strange = []
     for entry in store.list("wal"):
         text = entry.key.rpartition("/")[2]
         name = parse(text.removesuffix(ENCRYPTED) if text.endswith(ENCRYPTED) else text.removesuffix(PLAIN))

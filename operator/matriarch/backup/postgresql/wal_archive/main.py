@@ -127,7 +127,8 @@ async def amain(config: ArchiveConfig, keys: tuple[Kek, ...] | None = None) -> N
     `open_wal_repository`.
     """
     parent = config.parent or os.getppid()  # getppid() is already wrong if the parent has died.
-    stop, folder = StopFlag(), WalDirectory(Path(config.pgdata))
+    stop = StopFlag()
+    folder = WalDirectory(Path(config.pgdata))
     ended = asyncio.Event()
     for number in (signal.SIGTERM, signal.SIGINT):
         asyncio.get_running_loop().add_signal_handler(number, ended.set)

@@ -83,7 +83,8 @@ def _lsn(text: str) -> int:
 
 def _defects(backups: tuple[StoredBackup, ...], expected: ExpectedStore) -> dict[str, str]:
     """Return the defects of the backups that have a Backup resource, which already shows its own bad pages."""
-    stored, defects = {backup.id: backup for backup in backups}, dict[str, str]()
+    stored = {backup.id: backup for backup in backups}
+    defects = dict[str, str]()
     for known in reversed(expected.backups):
         if (backup := stored.get(known.id)) is None:
             defects[known.id] = "Missing"
@@ -115,9 +116,11 @@ def _bases(found: Restorable) -> tuple[BaseResult, ...]:
 def _wal(snapshot: ArchiveSnapshot, turn: ExpiryAction, task: MaintenanceTask, found: Restorable) -> WalResult:
     gaps = _gaps(found)
     oldest = next((m.body for m in reversed(snapshot.known.manifests) if m.body.physical is not None), None)
-    plan, files = snapshot.plan, snapshot.listing.files
+    plan = snapshot.plan
+    files = snapshot.listing.files
     deleted = turn.gone if task.delete and turn.step is Step.DELETE else ()
-    going, taken = set(plan.gone), set(deleted)
+    going = set(plan.gone)
+    taken = set(deleted)
     left = going - taken
     kept = [s for s in files if s.name.text not in going]
     segments = [s.name for s in files if s.name.kind == "segment" and s.name.text not in taken]
@@ -173,7 +176,8 @@ def summarize_maintenance(found: MaintenanceResult) -> str:
 def run_maintenance(job: Job, task: MaintenanceTask) -> Result:
     """Run store maintenance. This is the Job handler that `jobs/kinds.py` names."""
     store = job.store
-    owner, system = store.get(ownership.OWNER), job.spec.cluster.system_identifier
+    owner = store.get(ownership.OWNER)
+    system = job.spec.cluster.system_identifier
     if owner is not None and system is not None:
         ownership.check_owner(store, owner, system)
     found = maintain_store(store, job.keys, task, job.spec.cluster.uid)

@@ -140,7 +140,8 @@ def choose_backup(
         suspect = {b.id for b in opened if b.is_good_except(DefectKind.FAILED_CHECK, DefectKind.SUSPECT)} - good
     choice = choose_accepting((bases[of] for of in good), (bases[of] for of in suspect), target, archive)
     if choice is not None:
-        manifest, failures = found[choice.made.id], failed_checks.read_failures(store, known)
+        manifest = found[choice.made.id]
+        failures = failed_checks.read_failures(store, known)
         if (failure := failures.get(choice.made.id)) is not None:
             earlier = choose((bases[of] for of in good - failures.keys()), target, archive)
             if earlier is not None and can_replace(earlier.made, choice.made, target, archive):
@@ -174,7 +175,8 @@ def restorable(
     see `histories`. Raises Unavailable, or Refused or Corrupt for a fault of the store itself. A faulty file counts as
     a gap. A caller that has already read `listing` or `backups` may pass them.
     """
-    keys, listing = tuple(keys), listing or read_listing(store)
+    keys = tuple(keys)
+    listing = listing or read_listing(store)
     if backups is None:
         backups = tuple(inspect_backups(store, catalog.read_catalog(store), keys))
     physical = [backup for backup in backups if backup.manifest.body.physical is not None]

@@ -109,9 +109,11 @@ def idle_until(name: WalName, flushed: bytes) -> datetime | None:
     magic, _, _, address, continued, *_ = _HEADER.unpack_from(flushed)
     if magic not in _MAGICS or address != name.start or continued:
         return None
-    canaries, commit = set[bytes](), None
+    canaries = set[bytes]()
+    commit = None
     for info, manager, record in _records(flushed):
-        kind, xid = (info & 0xF0, manager), record[4:8]
+        kind = (info & 0xF0, manager)
+        xid = record[4:8]
         if kind == _MESSAGE and record.endswith(_CANARY_MESSAGE):
             canaries.add(xid)
         elif (info & 0x70, manager) in _COMMITS and xid in canaries:
@@ -126,7 +128,8 @@ def _records(data: bytes) -> Iterator[tuple[int, int, bytes]]:
     pages = (
         data[at + (_SHORT_HEADER if at else _HEADER.size) : at + PAGE_SIZE] for at in range(0, len(data), PAGE_SIZE)
     )
-    records, end = b"".join(pages), _HEADER.unpack_from(data)[4]
+    records = b"".join(pages)
+    end = _HEADER.unpack_from(data)[4]
     while (start := -(-end // 8) * 8) + _LEAST_RECORD <= len(records):
         length, info, manager = header = _RECORD.unpack_from(records, start)
         if header == _SWITCH or length < _LEAST_RECORD or (end := start + length) > len(records):

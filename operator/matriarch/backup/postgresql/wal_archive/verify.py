@@ -71,7 +71,10 @@ class _Reader:
     def __init__(
         self, store: Store, keys: tuple[Kek, ...], system: int, tracker: ProgressTracker, *, allow_unencrypted: bool
     ) -> None:
-        self._store, self._keys, self._system, self._tracker = store, keys, system, tracker
+        self._store = store
+        self._keys = keys
+        self._system = system
+        self._tracker = tracker
         self._plain_is_well = allow_unencrypted or not keys
         self._added_slot = functools.cache(store.get)
         self._opened: set[str] = set()  # IDs of the data keys that were opened.

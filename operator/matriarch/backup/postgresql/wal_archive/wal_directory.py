@@ -121,7 +121,8 @@ class WalDirectory:
         if buffer is None:
             buffer = self._buffers.segment = bytearray(SEGMENT_SIZE)
             self._has_buffers = True
-        view, done = memoryview(buffer), 0
+        view = memoryview(buffer)
+        done = 0
         while done < SEGMENT_SIZE and (count := file.readinto(view[done:])):
             done += count
         if done != SEGMENT_SIZE:
@@ -158,11 +159,13 @@ class WalDirectory:
         segment.
         """
         newest = max((n for n in self._histories() if n > name.timeline and self.has_history(n)), default=0)
-        found, left_at = None, 0
+        found = None
+        left_at = 0
         for switch in self.history(newest) or ():
             parent = found.timeline if found is not None else name.timeline
             if switch.parent == parent and name.start < switch.lsn < name.end:
-                found, left_at = WalName(segment_name(switch.timeline, name.start), "segment"), left_at or switch.lsn
+                found = WalName(segment_name(switch.timeline, name.start), "segment")
+                left_at = left_at or switch.lsn
         return (found, left_at) if found is not None else None
 
     def _histories(self) -> list[int]:

@@ -44,9 +44,13 @@ class WalRepository:
         after_get: Callable[[int], None] = lambda _: None,
     ) -> None:
         """Set up the repository. `before_put` receives each object's size, and `after_get` each fetched file's size."""
-        self._store, self._keys = store, keyring
-        self._system, self._cluster, self._level = system, cluster, level
-        self._before_put, self._after_get = before_put, after_get
+        self._store = store
+        self._keys = keyring
+        self._system = system
+        self._cluster = cluster
+        self._level = level
+        self._before_put = before_put
+        self._after_get = after_get
         self._backup_starts: dict[str, int | None] = {}  # by backup ID; None for a logical backup
 
     @property

@@ -137,7 +137,8 @@ class ShippedDatabase:
     def _run(self, arguments: list[str], timeout: float) -> Any:
         with tempfile.TemporaryDirectory(prefix="litestream-") as folder:
             # Litestream selects the store by a database path, which need not exist.
-            database, file = Path(folder, "app.db"), Path(folder, "litestream.yml")
+            database = Path(folder, "app.db")
+            file = Path(folder, "litestream.yml")
             file.write_text(json.dumps(config.restore_config(self.store, database)))
             command = [str(self.program), *arguments, "-json", "-no-expand-env", "-config", str(file), str(database)]
             env = config.environment(self.store)

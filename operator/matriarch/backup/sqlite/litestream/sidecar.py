@@ -47,7 +47,9 @@ class Sidecar:
     """Supervises one Litestream process. `folder` receives the configuration, the control socket and the state."""
 
     def __init__(self, spec: ShippingSpec, program: Path, folder: Path) -> None:
-        self._spec, self._program, self._folder = spec, program, folder
+        self._spec = spec
+        self._program = program
+        self._folder = folder
         self._database = Path(spec.database)
         self._socket = folder / "control.sock"
         self._reporting = threading.Lock()

@@ -21,7 +21,8 @@ def backup(context: typer.Context, options: BackupOptions) -> None:
     After `matriarch init`, it needs no options and writes to every configured store. Otherwise give NAME for a cluster
     in Kubernetes, or --url and --store.
     """
-    name, url = options.name, options.url
+    name = options.name
+    url = options.url
     modes.check_name(name, "--url")
     parse_rate(options.max_rate)
     if options.store is None:
@@ -48,7 +49,9 @@ def backup(context: typer.Context, options: BackupOptions) -> None:
 
 
 def _check_method(context: typer.Context, options: BackupOptions, url: str | None) -> None:
-    name, method, form = options.name, options.method, options.form
+    name = options.name
+    method = options.method
+    form = options.form
     if options.same_database:
         usage(modes.BACKUP["same_database"])
     if method not in ("logical", "physical"):

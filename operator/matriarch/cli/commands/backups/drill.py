@@ -78,8 +78,10 @@ def find_drill_record(schedule: Object, request_id: str) -> Mapping[str, Any] | 
 
 def run_local_drill(context: typer.Context, options: DrillOptions) -> None:
     """Run a drill locally. Each --query acts like a drill query without `expect`."""
-    access, clock = StoreAccess.for_reading(options, options.backup_id), engine.Clock()
-    keys, stop = access.keys, access.stop
+    access = StoreAccess.for_reading(options, options.backup_id)
+    clock = engine.Clock()
+    keys = access.keys
+    stop = access.stop
 
     async def work() -> tuple[DrillResult, str]:
         place = await asyncio.to_thread(access.open_cluster)

@@ -86,7 +86,8 @@ def _check_selection(context: typer.Context, options: RestoreOptions) -> None:
 
 
 def _restore_from_store(context: typer.Context, options: RestoreOptions) -> None:
-    to, directory = options.to, options.to_directory
+    to = options.to
+    directory = options.to_directory
     if (to is None) == (directory is None) or options.name is not None or options.source is not None:
         usage(
             "--store takes no NAME or --from and requires one destination: --to URL, or --to-directory DIR "
@@ -119,7 +120,9 @@ def _restore_from_store(context: typer.Context, options: RestoreOptions) -> None
 
 
 def _restore_in_kubernetes(context: typer.Context, options: RestoreOptions) -> None:
-    name, in_place, application = options.name, options.in_place, options.application
+    name = options.name
+    in_place = options.in_place
+    application = options.application
     source = (options.source or "latest") if options.table else options.source
     if name is None or source is None:
         usage(f"Specify NAME and --backup BACKUP for Kubernetes, or --store S and --to URL. {OR_INIT}")

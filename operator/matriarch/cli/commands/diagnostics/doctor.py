@@ -48,7 +48,8 @@ def doctor(
     from matriarch.common.documents import to_document
 
     areas, name = _split_arguments(area, name, standalone=url is not None or store is not None)
-    as_json, url = wants_json(output), database_url(name, url, namespace)
+    as_json = wants_json(output)
+    url = database_url(name, url, namespace)
     if name is not None:
         modes.refuse(context, _STANDALONE_ONLY)
         from matriarch.cli.kubernetes.doctor import diagnose as diagnose_cluster

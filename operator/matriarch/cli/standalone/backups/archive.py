@@ -20,11 +20,14 @@ from matriarch.repository.ownership import holds_sqlite
 
 def expire(access: StoreAccess, options: ExpireOptions) -> dict[str, object] | None:
     """Print the result, or return its document for JSON output."""
-    store, window_days, dry_run = access.open(), options.window_days, options.dry_run
+    store = access.open()
+    window_days = options.window_days
+    dry_run = options.dry_run
     window = None if window_days is None else timedelta(days=window_days)
     snapshot = access.call(lambda: engine.plan_expiry(store, access.keys, window), "inspecting the WAL archive")
     action = snapshot.turn if dry_run else access.call(lambda: engine.apply_expiry(store, snapshot), "expiring WAL")
-    plan, expired = snapshot.plan, action.gone or snapshot.plan.gone
+    plan = snapshot.plan
+    expired = action.gone or snapshot.plan.gone
     if options.as_json:
         return {
             "step": action.step.value,

@@ -30,7 +30,8 @@ def show_keys(options: StoreOptions) -> None:
 
 
 def rotate(options: StoreOptions, new_key: Path, *, retire: bool) -> None:
-    new, access = Kek.read(new_key), StoreAccess(options)
+    new = Kek.read(new_key)
+    access = StoreAccess(options)
     count = 0
 
     def progress() -> None:

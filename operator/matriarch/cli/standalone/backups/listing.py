@@ -51,7 +51,8 @@ def _list(access: StoreAccess, options: StoreOptions) -> None:
     as_json = options.as_json
 
     def work() -> tuple[Catalog, dict[str, _State], dict[str, FolderSummary], Restorable]:
-        keys, store = access.keys, access.open_checked()
+        keys = access.keys
+        store = access.open_checked()
         known = catalog.read_catalog(store)
         found = restorable(store, keys, backups=tuple(inspect_backups(store, known, keys)))
         states = {backup.id: _state(store, backup, keys) for backup in found.backups}
@@ -154,14 +155,18 @@ def _state(store: Store, backup: StoredBackup, keys: tuple[Kek, ...]) -> _State:
 
 
 def verify(options: VerifyOptions) -> None:
-    access, against = StoreAccess.for_reading(options, options.backup_id or "latest", options.max_rate), options.against
-    tracker, stop = access.tracker, access.stop
+    access = StoreAccess.for_reading(options, options.backup_id or "latest", options.max_rate)
+    against = options.against
+    tracker = access.tracker
+    stop = access.stop
     file = sqlite_path(against) if against is not None and modes.is_sqlite(against) else None
     store = access.call(access.open_cluster, "looking for backups")
-    keys, name = access.keys, options.backup_id or "latest"
+    keys = access.keys
+    name = options.backup_id or "latest"
     opened = access.call(lambda: manifest_reader.find_trusted(store, name, keys, not access.encrypts, None))
     below: list[str] = []
-    differences, reach = {}, None
+    differences = {}
+    reach = None
     if against is not None:
         manifest_reader.require_engine(opened, sqlite=file is not None)
     if file is not None:

@@ -38,7 +38,8 @@ async def _plan(
     async def find(store: Store) -> OpenedManifest:
         return await asyncio.to_thread(find_trusted, store, options.backup_id, keys, options.allow_unencrypted)
 
-    keys, top = access.keys, access.open()
+    keys = access.keys
+    top = access.open()
     if await asyncio.to_thread(holds_sqlite, top):  # no server is needed to refuse this
         require_engine(await find(top), sqlite=False)
     missing = None
@@ -48,7 +49,8 @@ async def _plan(
         missing = error
     store = await asyncio.to_thread(access.open_cluster)
     opened = await find(store)
-    saved, databases = [database.name for database in opened.details.databases], tuple(options.database or ())
+    saved = [database.name for database in opened.details.databases]
+    databases = tuple(options.database or ())
     if missing is not None and not ((databases or saved) and selected_databases(server)):
         raise missing
     if options.in_place and not databases and (server.database in saved or not saved):
@@ -73,7 +75,8 @@ async def _plan(
 def _confirm(server: Server, options: RestoreOptions) -> None:
     if server.database in ("template0", "template1"):
         usage(f"--in-place cannot replace {server.database}. End the URL with the name of the database to replace.")
-    selected, in_url = tuple(options.database or ()), selected_databases(server)
+    selected = tuple(options.database or ())
+    in_url = selected_databases(server)
     replaced = selected if set(in_url) <= set(selected) else in_url
     what = f"database {', '.join(replaced)}" if replaced else "all databases in the backup"
     origin = f" with the backup of {', '.join(selected)}" if selected and selected != replaced else ""

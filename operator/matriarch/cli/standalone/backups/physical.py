@@ -39,15 +39,22 @@ from matriarch.repository.stores.base import Store
 
 def restore(directory: Path, options: RestoreOptions) -> None:
     """Restore a physical backup into `directory`. The WAL archive is used only with --wal-archive or a target."""
-    target, access = options.recovery_target(), StoreAccess(options, options.max_rate)
-    tracker, reuse, backup_id = access.tracker, options.reuse, options.backup_id
+    target = options.recovery_target()
+    access = StoreAccess(options, options.max_rate)
+    tracker = access.tracker
+    reuse = options.reuse
+    backup_id = options.backup_id
     fetch = options.restore_command or f"matriarch-wal --socket {wal_socket(directory)} fetch %f %p"
     restore_command = fetch if options.wal_archive else None
     directory = directory.absolute()
 
     def fill() -> OpenedManifest:
-        keys, place = access.keys, access.open_cluster()
-        timeline, wanted, stop_at, command = None, backup_id, target, restore_command
+        keys = access.keys
+        place = access.open_cluster()
+        timeline = None
+        wanted = backup_id
+        stop_at = target
+        command = restore_command
         if restore_command is not None:
             archived = read_archive(place, keys)
             body = (
@@ -59,14 +66,16 @@ def restore(directory: Path, options: RestoreOptions) -> None:
             way = require_route(archived, body, target, torn=True)
             if target.kind == "latest" and (early := early_end_message(way, base_of(body))):
                 note(early)
-            timeline, wanted = way.timeline, body.name
+            timeline = way.timeline
+            wanted = body.name
             if (
                 way.idle
                 and way.is_complete_at(target)
                 and ends_before(place, keys, archived, body, way, datetime.fromisoformat(target.value))
             ):
                 # Replay all but the open segment, which may be archived with later writes before the server starts.
-                stop_at, command = LATEST, f"test %f != {way.idle.segment} || exit 1; {restore_command}"
+                stop_at = LATEST
+                command = f"test %f != {way.idle.segment} || exit 1; {restore_command}"
         request = physical_restore.PhysicalRestoreRequest(
             store=place,
             keys=keys,
@@ -133,7 +142,8 @@ def _newest_good(
 
 def serve_wal(options: StoreOptions, directory: Path, socket: Path | None) -> None:
     """Serve WAL to the recovery of `directory` until interrupted. Prefetched WAL is kept beside it until then."""
-    directory, access = directory.absolute(), StoreAccess(options)
+    directory = directory.absolute()
+    access = StoreAccess(options)
     keys = access.keys
     # Check the directory and the archive now, because the service would only log their errors.
     try:

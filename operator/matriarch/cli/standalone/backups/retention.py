@@ -36,7 +36,8 @@ _ADD_A_RULE = "To delete old backups, add --keep-days N or --keep-count N."
 def delete(names: list[str], options: StoreOptions, *, last_good: bool, yes: bool) -> None:
     """Delete the backups after confirmation. `last_good` allows deleting the last good backup."""
     access = StoreAccess.for_reading(options, names[0])
-    keys, store = access.keys, _open(access)
+    keys = access.keys
+    store = _open(access)
     found = access.call(lambda: [catalog.find(store, name).light for name in names], "reading manifests")
     chosen = {manifest.body.id: manifest.body for manifest in found}  # by ID, because another may become the latest
     if not yes:
@@ -63,7 +64,8 @@ def expire(options: ExpireOptions) -> None:
 
 def _expire(access: StoreAccess, options: ExpireOptions) -> None:
     """Delete the expired backups, and then the WAL that no remaining backup needs."""
-    store, dry_run = _open(access), options.dry_run
+    store = _open(access)
+    dry_run = options.dry_run
     has_rule = options.keep_days is not None or options.keep_count is not None
     is_sqlite = access.call(lambda: ownership.holds_sqlite(store), "inspecting the store")
     if is_sqlite and options.window_days is not None:

@@ -55,10 +55,12 @@ def backup(url: str, access: StoreAccess, options: BackupOptions) -> None:
 
 
 def restore(url: str, options: RestoreOptions) -> None:
-    path, access = sqlite_path(url), StoreAccess.for_reading(options, options.backup_id, options.max_rate)
+    path = sqlite_path(url)
+    access = StoreAccess.for_reading(options, options.backup_id, options.max_rate)
 
     def prepare() -> tuple[Store, OpenedManifest, bool]:
-        keys, store = access.keys, access.open_cluster()
+        keys = access.keys
+        store = access.open_cluster()
         opened = restore_engine.find_backup(store, options.backup_id, keys, options.allow_unencrypted)
         if options.backup_id == "latest":
             failed_checks.check_before_restore(store, opened.manifest, is_latest=True)

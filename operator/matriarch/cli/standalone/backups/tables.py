@@ -37,8 +37,11 @@ def _only_database(store: Store, keys: tuple[Kek, ...], task: TablesTask) -> str
 
 def restore(to: str, names: list[str], into_schema: str, options: RestoreOptions) -> None:
     target = options.recovery_target() if options.wal_archive else None
-    access, database = StoreAccess.for_reading(options, options.backup_id, options.max_rate), options.only_database
-    keys, stop, tracker = access.keys, access.stop, access.tracker
+    access = StoreAccess.for_reading(options, options.backup_id, options.max_rate)
+    database = options.only_database
+    keys = access.keys
+    stop = access.stop
+    tracker = access.tracker
     scratch = (options.folder or Path(tempfile.gettempdir())).absolute()
     task = TablesTask(
         backup=options.backup_id,

@@ -55,7 +55,8 @@ async def apply_certificate_plan(plan: CertificatePlan, view: ClusterView, env: 
 
 def authority_after(step: Step, view: ClusterView, now: datetime) -> dict[str, str]:
     """Return the contents of the CA Secret after one step of its creation or rotation."""
-    b, secret = view.blueprint, view.authority
+    b = view.blueprint
+    secret = view.authority
     data = {part: text for part in _PARTS if (text := pki.text(secret, part))}
     match step:
         case Step.MAKE:
@@ -84,26 +85,32 @@ def _from_leaves(view: ClusterView) -> dict[str, str]:
     """
     for name in view.blueprint.instances:
         leaf = view.existing.get(Ref("Secret", names.instance_tls(name)))
-        heartbeat, bundle = pki.text(leaf, "heartbeat.key"), pki.text(leaf, "ca.crt")
+        heartbeat = pki.text(leaf, "heartbeat.key")
+        bundle = pki.text(leaf, "ca.crt")
         if heartbeat and bundle:
             return {"heartbeat.key": heartbeat, "previous.crt": pki.signer(pki.text(leaf, "tls.crt"), bundle)}
     return {}
 
 
 async def _leaf(secret: str, view: ClusterView, env: Env, *, renew: bool) -> None:
-    b, authority = view.blueprint, view.authority
+    b = view.blueprint
+    authority = view.authority
     instance = next((i for i in names.instances(b.name, 9) if names.instance_tls(i) == secret), None)
     found = view.existing.get(Ref("Secret", secret))
     if renew or not pki.text(found, "tls.key"):
         signer = pki.pair_in(authority)
         if instance is not None:
-            name, hosts = instance, secrets.hosts(b, instance)
+            name = instance
+            hosts = secrets.hosts(b, instance)
         elif secret == names.pooler_tls(b.name):
-            name, hosts = POOLER_ROLE, pooler_hosts(b)
+            name = POOLER_ROLE
+            hosts = pooler_hosts(b)
         elif secret == names.replica_tls(b.name):
-            name, hosts = SOURCE_ROLE, frozenset()
+            name = SOURCE_ROLE
+            hosts = frozenset()
         else:
-            name, hosts = "matriarch_backup", frozenset()
+            name = "matriarch_backup"
+            hosts = frozenset()
         pair = pki.issue(signer, name, sorted(hosts), view.now, server=bool(hosts))
     else:
         pair = pki.pair_in(found)
@@ -122,7 +129,9 @@ def _trust_entries(secret: str, pair: pki.Pair, view: ClusterView) -> dict[str, 
     Instances and poolers accept logins by their `ca.crt`, so there it has only the cluster's CA. Jobs and replica
     clusters use theirs only to verify servers.
     """
-    cluster, own, cluster_ca = view.blueprint.name, view.server_certificate, pki.text(view.authority, "ca.crt")
+    cluster = view.blueprint.name
+    own = view.server_certificate
+    cluster_ca = pki.text(view.authority, "ca.crt")
     if secret in (names.backup_tls(cluster), names.replica_tls(cluster)):
         return {"ca.crt": own.bundle(cluster_ca)}
     entries = {"ca.crt": cluster_ca}
@@ -153,7 +162,8 @@ def status_credentials(view: ClusterView) -> AgentCredentials | None:
     After the CA's Secret was deleted, agents reject the controller's certificate until the kubelet has delivered the
     new CA. They accept each other's, so the controller presents one of those and the status stays true.
     """
-    b, current = view.blueprint, pki.describe(pki.text(view.authority, "tls.crt"))
+    b = view.blueprint
+    current = pki.describe(pki.text(view.authority, "tls.crt"))
     if current is not None and view.now - current.not_before > _NEW_CA:
         return view.agent_credentials
     for instance in b.instances:
@@ -172,7 +182,8 @@ async def _write(secret: Object, view: ClusterView, env: Env) -> Object:
     found = view.existing.get(Ref("Secret", secret["metadata"]["name"]))
     if found is None:
         return await env.kube.create(with_metadata(view.blueprint.cluster, secret))
-    old, new = found["metadata"], secret["metadata"]
+    old = found["metadata"]
+    new = secret["metadata"]
     # Preserve labels and annotations that other clients added.
     kept = {key: {**(old.get(key) or {}), **(new.get(key) or {})} for key in ("labels", "annotations")}
     metadata = {**new, **kept, "resourceVersion": old["resourceVersion"]}
@@ -195,7 +206,8 @@ def leaf_secrets(view: ClusterView) -> list[str]:
 
 def certificates_of(view: ClusterView, now: datetime) -> tuple[CertificateAuthority | None, list[Leaf]]:
     """Return the state of the CA and of every leaf certificate that the cluster needs."""
-    b, secret = view.blueprint, view.authority
+    b = view.blueprint
+    secret = view.authority
     heartbeat = pki.text(secret, "heartbeat.key")
     authority = None
     if secret is not None:

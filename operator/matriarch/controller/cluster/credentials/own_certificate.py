@@ -32,7 +32,9 @@ async def plan_own_certificate(view: ClusterView, env: Env) -> None:
     found = (view.existing.get(Ref("Secret", names.instance_tls(i))) for i in names.instances(view.blueprint.name, 9))
     copies = [secret for secret in found if secret is not None]
     current = server_certificate_in(copies[0]) if copies else ServerCertificate()
-    wanted, secret, problem = ServerCertificate(), None, ""
+    wanted = ServerCertificate()
+    secret = None
+    problem = ""
     if tls is not None:
         secret = await env.kube.get("Secret", view.blueprint.namespace, tls.secret_name)
         wanted, problem = await asyncio.to_thread(_choose, secret, current, view)
@@ -58,7 +60,8 @@ async def plan_own_certificate(view: ClusterView, env: Env) -> None:
 def _choose(secret: Object | None, current: ServerCertificate, view: ClusterView) -> tuple[ServerCertificate, str]:
     """Return the certificate to use, and what is wrong with the user's Secret, if anything."""
     cluster_ca = pki.text(view.authority, "ca.crt")
-    pair, bundle = pki.pair_in(secret), pki.text(secret, "ca.crt")
+    pair = pki.pair_in(secret)
+    bundle = pki.text(secret, "ca.crt")
     if secret is None:
         problem = "does not exist"
     elif missing := [key for key in ("tls.crt", "tls.key", "ca.crt") if not pki.text(secret, key)]:

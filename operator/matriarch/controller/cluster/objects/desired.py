@@ -115,7 +115,8 @@ def credentials(view: ClusterView, secret: str, password: str) -> Object:
         password=password,
         authority=view.server_certificate.bundle(pki.text(view.authority, "ca.crt")),
     )
-    made, found = with_metadata(b.cluster, made), view.existing.get(Ref("Secret", secret))
+    made = with_metadata(b.cluster, made)
+    found = view.existing.get(Ref("Secret", secret))
     return {**made, "type": found["type"]} if found is not None else made  # a user's Secret may have another type
 
 
@@ -141,7 +142,9 @@ def _published(view: ClusterView) -> Mapping[str, Any] | None:
 
 def _ready_to_archive(b: Blueprint, view: ClusterView, instances: tuple[Instance, ...]) -> Blueprint:
     """Postpone the automatic WAL archive until every Pod is up to date. Older Pods lack the archive's credentials."""
-    wal, spec, document = b.defaults.wal_archive, b.cluster.spec.backup, _published(view)
+    wal = b.defaults.wal_archive
+    spec = b.cluster.spec.backup
+    document = _published(view)
     asked = spec is not None and spec.wal_archive is not None
     if wal is None or wal.waits or asked or document is None or "archive" in document:
         return b

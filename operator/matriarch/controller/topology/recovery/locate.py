@@ -50,7 +50,9 @@ class ParentStore:
 
 async def parent_store(restore: Restore, backup: Object | None, env: Env) -> ParentStore:
     """Return the store of `source.store.parent`, or that of the parent's Backup. Raises Refused."""
-    here, given, part = restore.metadata.namespace, restore.spec.source.store, None
+    here = restore.metadata.namespace
+    given = restore.spec.source.store
+    part = None
     if given is not None and given.parent:
         if given.backup_id or given.method not in (None, "physical"):
             message = "With source.store.parent, the recoveryTarget selects the backups: remove backupId and method."
@@ -64,7 +66,8 @@ async def parent_store(restore: Restore, backup: Object | None, env: Env) -> Par
             as_of=given.as_of,
         )
     elif backup is not None:
-        namespace, parent = here, backup["spec"]["cluster"]
+        namespace = here
+        parent = backup["spec"]["cluster"]
         first = min(backup["status"]["members"], key=lambda entry: entry["name"])
         part = await env.kube.get("Backup", here, first["backup"])
         place = store.location_of(Backup.model_validate(part)) if part is not None else None
@@ -98,9 +101,11 @@ async def locate(restore: Object, source: ParentStore, task: LocateTask, env: En
 
 
 async def _run_job(restore: Object, source: ParentStore, task: LocateTask, env: Env) -> Located | Verdict:
-    namespace, uid = restore["metadata"]["namespace"], restore["metadata"]["uid"]
+    namespace = restore["metadata"]["namespace"]
+    uid = restore["metadata"]["uid"]
     target = restore["spec"]["target"]["cluster"]
-    name, place = job_name(target, "locate", uid, task.page + 1), replace(source.place, folder="")
+    name = job_name(target, "locate", uid, task.page + 1)
+    place = replace(source.place, folder="")
     status = await read_job(env, namespace, name, uid, env.now())
     await clean_up(env, status)
     if status.report is not None and status.report.located is not None:

@@ -32,7 +32,8 @@ class LostMembers:
 
 async def find_lost_members(view: TopologyView, journal: StoredJournal, env: Env) -> LostMembers:
     """Changes to the journal are saved with the members' states."""
-    b, lost = view.blueprint, LostMembers()
+    b = view.blueprint
+    lost = LostMembers()
     if view.mode != "sharded":
         return lost
     for member, name in list(journal.state.get(REPLACING, {}).items()):
@@ -59,7 +60,8 @@ async def find_lost_members(view: TopologyView, journal: StoredJournal, env: Env
 async def _has_no_data(view: TopologyView, member: str, env: Env) -> bool:
     if member in view.members:
         return view.member_facts(member, "Active").verdict.reason == "DataMissing"
-    namespace, cluster = view.blueprint.namespace, member_cluster(view.blueprint.name, member)
+    namespace = view.blueprint.namespace
+    cluster = member_cluster(view.blueprint.name, member)
     claims = await env.kube.list("PersistentVolumeClaim", namespace, {names.CLUSTER_LABEL: cluster})
     # A member that is created while its volumes are being erased would finish the erasure, and start empty.
     is_erasing = is_to_be_erased(claims, await env.kube.get("Lease", namespace, cluster))

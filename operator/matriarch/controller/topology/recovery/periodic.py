@@ -77,7 +77,8 @@ async def reconcile_restore_points(key: Key, env: Env) -> float | None:
 
 async def _advance_points(cluster: Object, holders: dict[str, Object], state: Object, env: Env) -> None:
     """Take the next step, and note it in `state`. `holders` has the status of each member that can hold data."""
-    known, now = RestorePointsStatus.model_validate(state), env.now()
+    known = RestorePointsStatus.model_validate(state)
+    now = env.now()
     members = points.only(await read_members(cluster, env), holders)
     if known.pending is not None:
         state["message"] = await points.awaited_segment(members, known.pending)
@@ -91,7 +92,8 @@ async def _advance_points(cluster: Object, holders: dict[str, Object], state: Ob
     if waiting := await _without_base_backup(cluster, holders, known, env):
         state["message"] = f"Member {waiting} needs a physical backup beside its WAL archive."
         return
-    activity, layout = await restore_points.read_activity(members), await restore_points.read_layout(members)
+    activity = await restore_points.read_activity(members)
+    layout = await restore_points.read_layout(members)
     digest = _digest(activity, layout, spec_to_restore(cluster, holders))
     if digest == known.digest:
         covered = now - restore_points.STATISTICS_DELAY
@@ -106,7 +108,8 @@ async def _advance_points(cluster: Object, holders: dict[str, Object], state: Ob
 
 async def _has_new_layout(members: Members, known: RestorePointsStatus) -> bool:
     """After a move or a migration, no shard can be restored alone until there is a new point."""
-    checked, covered = parse_time(known.checked_at), parse_time(known.covered_until)
+    checked = parse_time(known.checked_at)
+    covered = parse_time(known.covered_until)
     if not (known.latest and checked and covered) or checked - covered > restore_points.STATISTICS_DELAY:
         return False  # the last attempt failed
     return await restore_points.read_layout(members) != known.latest.layout

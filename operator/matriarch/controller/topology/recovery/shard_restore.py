@@ -64,7 +64,8 @@ class Shard:
 
 async def find_shard(restore: Restore, env: Env) -> Shard | None:
     """Return the shard that the Restore targets. Its DatabaseCluster may be gone."""
-    namespace, cluster = restore.metadata.namespace, restore.spec.target.cluster
+    namespace = restore.metadata.namespace
+    cluster = restore.spec.target.cluster
     match = re.fullmatch(r"(.+)-(s\d+)", cluster)
     parent = await env.kube.get("DatabaseCluster", namespace, match[1]) if match else None
     if match is None or parent is None or all(member["cluster"] != cluster for member in listed_members(parent)):
@@ -156,7 +157,8 @@ async def _claim(restore: str, shard: Shard, env: Env) -> None:
 
 async def _remove_member(shard: Shard, env: Env) -> Verdict | None:
     """Delete the shard's resource, which would replace deleted volumes by empty ones, and then its Lease."""
-    namespace, name = shard.namespace, shard.cluster
+    namespace = shard.namespace
+    name = shard.cluster
     lease = await env.kube.get("Lease", namespace, name)
     if shard.resource is not None:
         hold = await read_hold(env, namespace, name)

@@ -56,7 +56,8 @@ def _is_enough(backup: Object, target: Object) -> bool:
 
 
 def _of_backup(found: Object, backup: Object) -> Sources:
-    point, name = backup.get("restorePoint"), found["spec"]["target"]["cluster"]
+    point = backup.get("restorePoint")
+    name = found["spec"]["target"]["cluster"]
     parts = {entry["name"]: entry["backup"] for entry in backup["members"]}
     target = {"name": point["name"]} if point else found["spec"].get("recoveryTarget")
     restores = [
@@ -80,7 +81,8 @@ async def _awaits_point(source: ParentStore, until: datetime, env: Env) -> bool:
 async def _of_store(
     found: Object, source: ParentStore, backup: Object | None, until: datetime, env: Env
 ) -> Sources | Verdict:
-    target, name = found["spec"].get("recoveryTarget") or {"to": "latest"}, found["spec"]["target"]["cluster"]
+    target = found["spec"].get("recoveryTarget") or {"to": "latest"}
+    name = found["spec"]["target"]["cluster"]
     spec = json.loads(backup["status"]["clusterSpec"]) if backup else None
     replication = (spec or found["spec"]["target"].get("overrides") or {}).get("replication")
     sharded = (replication or {}).get("sharded") or {}

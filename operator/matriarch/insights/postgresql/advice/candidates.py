@@ -89,7 +89,8 @@ def filter_keys(conditions: Sequence[Comparison]) -> tuple[list[IndexKey], list[
 
 def candidates(plan: Plan) -> list[Candidate]:
     found = []
-    conditions, orders = list(filter(is_btree_condition, comparisons(plan))), list(orderings(plan))
+    conditions = list(filter(is_btree_condition, comparisons(plan)))
+    orders = list(orderings(plan))
     for alias, scan in plan.scans.items():
         own = [condition for condition in conditions if condition.alias == alias]
         equal, ranges = filter_keys(own)

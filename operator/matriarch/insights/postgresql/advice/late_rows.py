@@ -25,7 +25,8 @@ class CautiousCost(NamedTuple):
 
 def cautious_cost(plan: Plan, measured_blocks: float, new_indexes: Collection[str] = ()) -> CautiousCost:
     """Charge each filtered scan below a LIMIT in full. The measured blocks bound the scans that exist today."""
-    cost, risky = plan.cost, set()
+    cost = plan.cost
+    risky = set()
     for limit in (node for node in plan.nodes() if node["Node Type"] == "Limit"):
         for source in _inputs(limit):
             scans = list(_filtered_scans(plan, source, is_filtered=False))
@@ -47,7 +48,8 @@ def _inputs(node: Node) -> list[Node]:
 
 def _filtered_scans(plan: Plan, node: Node, *, is_filtered: bool) -> Iterator[Node]:
     """Yield the scans that a LIMIT above `node` can stop, and some of whose rows are discarded on the way."""
-    kind, inputs = node["Node Type"], _inputs(node)
+    kind = node["Node Type"]
+    inputs = _inputs(node)
     if kind in ("Sort", "Hash", "Limit") or (kind == "Aggregate" and node["Strategy"] != "Sorted"):
         return
     is_filtered = is_filtered or "Filter" in node or (kind in _JOINS and _discards_rows(node))

@@ -62,7 +62,8 @@ def needs_advice(statement: Statement) -> bool:
 def typical_value(distribution: Distribution, operator: str, scale: float) -> str | None:
     """Return a value for which a comparison selects `scale` times the rows that a generic plan assumes."""
     if operator == "=" and distribution.frequencies and 0 < distribution.distinct <= 50:
-        frequencies, target = distribution.frequencies, scale / distribution.distinct
+        frequencies = distribution.frequencies
+        target = scale / distribution.distinct
         return min(frequencies, key=lambda value: abs(math.log(frequencies[value] / target)))
     if operator in RANGES and distribution.bounds:
         position = round(scale / 3 * (len(distribution.bounds) - 1))  # The generic estimate is a third of the rows.
@@ -107,10 +108,8 @@ async def prepare_probes(planner: Planner, statements: Sequence[Statement], cata
     for statement in statements:
         assert statement.plan
         planner.check_time()
-        text, path = (
-            with_observed_limit(repair(statement.text), statement.day.rows_per_call),
-            statement.plan.search_path,
-        )
+        text = with_observed_limit(repair(statement.text), statement.day.rows_per_call)
+        path = statement.plan.search_path
         if plan := await planner.explain(text, path):
             probes.append(await _with_observed_rows(planner, Probe(statement, text, plan)))
         else:
@@ -136,7 +135,8 @@ async def _with_observed_rows(planner: Planner, probe: Probe) -> Probe:
     For `role = $1` with three roles, a generic plan assumes a third of the table, and no index would help. If the
     statement returns a hundredth of the table, it asks for a rare role, so the advisor plans it with such a value.
     """
-    statement, plan = probe.statement, probe.plan
+    statement = probe.statement
+    plan = probe.plan
     scale = max(statement.day.rows_per_call, 1) / max(plan.rows, 1)
     if scale > 0.5 or plan.has("Aggregate", "Limit", "Unique", "Group"):
         return probe

@@ -88,7 +88,8 @@ async def advise(
 
 async def _gather(planner: Planner, chosen: list[Statement], planned: list[Statement], catalog: Catalog) -> _Facts:
     probes = await prepare_probes(planner, chosen, catalog)
-    names, chosen_ids = {table for probe in probes for table in probe.plan.tables()}, {one.id for one in chosen}
+    names = {table for probe in probes for table in probe.plan.tables()}
+    chosen_ids = {one.id for one in chosen}
     others = [
         one
         for one in planned

@@ -117,7 +117,9 @@ def _reads_much(probe: Probe, scan: Scan) -> bool:
 
 
 def _search(condition: Comparison, columns: Sequence[Column], catalog: Catalog) -> _Search | None:
-    key, operator, types = condition.key, condition.operator, {column.type for column in columns}
+    key = condition.key
+    operator = condition.operator
+    types = {column.type for column in columns}
     if operator in ("=", *RANGES):
         # Most functions of a timestamptz depend on the time zone, and cannot be indexed.
         return None if key.is_complete or "timestamptz" in types else _Search("btree", key, "")
@@ -151,7 +153,8 @@ def _search(condition: Comparison, columns: Sequence[Column], catalog: Catalog) 
 
 
 def _nearest(condition: Comparison, columns: Sequence[Column], catalog: Catalog) -> _Search | None:
-    column, distance = columns[0], _DISTANCES.get(condition.operator)
+    column = columns[0]
+    distance = _DISTANCES.get(condition.operator)
     if not distance or not condition.key.is_column or not 0 < column.modifier <= _HNSW_DIMENSIONS.get(column.type, 0):
         return None
     name = f"{column.type}_{distance}_ops"

@@ -33,10 +33,13 @@ async def compare_or_repair(members: Members, repair_from: str | None) -> Result
                 result = replace(result, ok=True, reason="Repaired", message=message)
             return replace(result, ok=True, comparison=await compare(sessions))
     except (Refused, Unavailable) as error:
-        reason, message = error.reason, str(error)
+        reason = error.reason
+        message = str(error)
         retryable = isinstance(error, Unavailable) and reason != "LinkBehind"
     except asyncpg.PostgresError as error:  # for example, a migration has changed a table
-        reason, message, retryable = "StatementFailed", f"A statement failed: {safe_error_text(error)}.", True
+        reason = "StatementFailed"
+        message = f"A statement failed: {safe_error_text(error)}."
+        retryable = True
     if result.ok:
         return replace(result, message=f"{result.message} The comparison after that failed: {message}")
     return replace(result, reason=reason, message=message, retryable=retryable)

@@ -46,7 +46,8 @@ async def repair(members: Members, sessions: Mapping[str, Connection], source: s
 async def _repair_writer(
     sessions: Mapping[str, Connection], source: str, name: str, tables: Sequence[ComparedTable]
 ) -> int:
-    target, changed = sessions[name], 0
+    target = sessions[name]
+    changed = 0
     await target.execute("SELECT pg_replication_origin_session_setup($1)", ORIGIN)
     async with target.transaction():
         await target.execute("SET LOCAL session_replication_role = replica")  # no foreign keys or users' triggers

@@ -287,7 +287,8 @@ class AllWriters(PostgresDatabase):
 
     async def _settings_for_new_key(self, table: str, line: int) -> TableSettings:
         """Return settings under which the table has its home before a unique index is built. Raises StepError."""
-        settings, oid = self._table_settings, await self._session.fetchval("SELECT $1::text::regclass::oid", table)
+        settings = self._table_settings
+        oid = await self._session.fetchval("SELECT $1::text::regclass::oid", table)
         query = "SELECT schema, name FROM matriarch.tables() WHERE id = $1::oid AND NOT has_setting"
         if (found := await self._writers[0].admin.fetchrow(query, oid)) is None:
             return settings

@@ -97,7 +97,8 @@ class TableJudge:
         return [row for row in refused if row["id"] in self._in_use or row["name"] in self._in_use.values()]
 
     async def _becomes_safe(self) -> bool:
-        session, is_safe = self._first.session, False
+        session = self._first.session
+        is_safe = False
         await session.execute("SAVEPOINT matriarch_trial")
         with suppress(asyncpg.PostgresError, TimeoutError):
             async with asyncio.timeout(_TRIAL_SECONDS):

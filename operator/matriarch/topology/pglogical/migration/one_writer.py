@@ -65,7 +65,9 @@ class WriterDatabase(PostgresDatabase):
 
     def __init__(self, name: str, session: Session, admin: Connection, schema: str) -> None:
         super().__init__(session, schema, f"writer {name}")
-        self.name, self.session, self.admin = name, session, admin
+        self.name = name
+        self.session = session
+        self.admin = admin
 
     async def read_tables(self) -> tuple[Table, ...]:
         return tuple(table for table in await super().read_tables() if table.schema not in SCHEMAS)

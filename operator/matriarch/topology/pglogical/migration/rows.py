@@ -63,7 +63,8 @@ async def copy_buckets(source: Session, target: Session, table: str, expected: B
         return
     log.info("copying the first writer's rows of %s", table)
     selection = f"FROM ONLY {table} t WHERE {_HASH} & {_MASK} = ANY ('{{{','.join(map(str, differing))}}}')"
-    original, copy = await resolve_table(source, table), await resolve_table(target, table)
+    original = await resolve_table(source, table)
+    copy = await resolve_table(target, table)
     query = f"SELECT {quote_list(copy.copied_columns)} {selection}"
     firing = await target.fetch(_ALWAYS_FIRING, copy.oid)
     disable = "".join(f"ALTER TABLE ONLY {table} DISABLE {what};" for what, _ in firing)

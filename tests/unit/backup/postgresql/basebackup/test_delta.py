@@ -112,7 +112,8 @@ def test_limits_and_databases() -> None:
     changes = Changes()
     changes.add(summary([(1663, 5, 9, 0, 40, set()), (1664, 0, 1262, 0, NO_LIMIT, {3}), (1663, 6, 0, 0, 0, set())]))
     changes.add(summary([(1663, 5, 9, 0, 50, {60}), (1700, 5, 10, 0, NO_LIMIT, {1})]))
-    nine, shared = changes.of(5, 9), changes.of(0, 1262)
+    nine = changes.of(5, 9)
+    shared = changes.of(0, 1262)
     assert nine is not None
     assert shared is not None
     assert (nine.limit, shared.limit) == (40, NO_LIMIT)
@@ -245,7 +246,8 @@ SEALING = Sealing(backup_id="x", origin=None, dek=None, encryption=None)  # type
 
 
 def link(number: int, size: int, inherits: int, pages: list[int], per_piece: int) -> FileMap:
-    pieces, at = [], 0
+    pieces = []
+    at = 0
     for start in range(0, len(pages), per_piece):
         some = np.array(pages[start : start + per_piece], np.uint32)
         pieces.append(
@@ -263,7 +265,8 @@ def link(number: int, size: int, inherits: int, pages: list[int], per_piece: int
 def test_a_merged_chain_is_the_newest_page_of_each(
     drawn: list[tuple[int, int, set[int], int]],
 ) -> None:
-    chain, content = [], list[tuple[int, int] | None]()
+    chain = []
+    content = list[tuple[int, int] | None]()
     for number, (size, wished, pages, per_piece) in enumerate(drawn):
         inherits = 0 if number == 0 else min(wished, size)
         held = [p for p in sorted(pages) if p < size]

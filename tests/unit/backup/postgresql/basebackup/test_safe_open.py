@@ -11,7 +11,8 @@ from matriarch.backup.postgresql.basebackup.safe_open import open_inside
 
 
 def test_a_link_in_place_of_a_folder_leads_nowhere(tmp_path: Path) -> None:
-    outside, data = tmp_path / "outside", tmp_path / "data"
+    outside = tmp_path / "outside"
+    data = tmp_path / "data"
     (outside / "deep").mkdir(parents=True)
     (outside / "token").write_text("secret")
     (outside / "deep" / "token").write_text("secret")

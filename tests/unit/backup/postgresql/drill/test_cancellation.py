@@ -22,7 +22,8 @@ def left(folder: Path) -> list[str]:
 async def test_told_to_stop_while_it_is_thrown_away_it_still_is(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    begun, original = asyncio.Event(), server.TemporaryServer.stop
+    begun = asyncio.Event()
+    original = server.TemporaryServer.stop
     loop = asyncio.get_running_loop()
 
     def throw_away(place: Any) -> None:

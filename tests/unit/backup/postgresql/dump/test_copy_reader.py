@@ -21,7 +21,8 @@ from matriarch.sql.server import Session
 
 pytestmark = pytest.mark.skipif(NATIVE is None, reason="there was no compiler")
 
-TAG, READY = b"COPY 3\0", b"T"
+TAG = b"COPY 3\0"
+READY = b"T"
 
 
 def message(kind: bytes, content: bytes = b"") -> bytes:
@@ -154,7 +155,8 @@ class Wire:
     """A transport beneath `copy` that answers with `raw`."""
 
     def __init__(self, raw: bytes, *, closing: bool = False) -> None:
-        self._raw, self._closing = raw, closing
+        self._raw = raw
+        self._closing = closing
         self.protocol: copy_reader._Reader | None = None
 
     def is_closing(self) -> bool:

@@ -131,7 +131,8 @@ TEXT = (
 
 @given(st.lists(st.integers(min_value=0, max_value=len(TEXT)), max_size=8))
 def test_the_tables_of_a_dump_cut_anywhere(cuts: list[int]) -> None:
-    found, at = CopyText(), 0
+    found = CopyText()
+    at = 0
     for cut in [*sorted(cuts), len(TEXT)]:
         found.update(TEXT[at:cut])
         at = cut

@@ -34,7 +34,8 @@ ARCHIVE = Archive(histories={3: (Switch(3, 1, 5 * SEGMENT_SIZE + 100),)}, segmen
 )
 def test_wal(tmp_path: Path, end: int, file: str, is_later: bool) -> None:
     history = History(tmp_path)
-    body, store = history.back_up(1, "a").body, history.folder(1, "a")
+    body = history.back_up(1, "a").body
+    store = history.folder(1, "a")
     store.put(named(file).key(encrypted=True), b"wal")
     route = Route(timeline=3, end=end * SEGMENT_SIZE, until=datetime.now(UTC))
     warning = after_replay(find_evidence(store), body, ARCHIVE, route, route.end - 50)

@@ -22,7 +22,9 @@ from matriarch.backup.postgresql.recovery.reuse import CLONE, check_directories,
 from matriarch.common.errors import Refused
 
 SEALING = Sealing(backup_id="x", origin=None, dek=None, encryption=None)  # type: ignore[arg-type]  # nothing is opened
-FOLDER, FIRST, SECOND = "base/5", "base/5/16384", "base/5/16385"
+FOLDER = "base/5"
+FIRST = "base/5/16384"
+SECOND = "base/5/16385"
 CONTENT = {FIRST: random.Random(1).randbytes(400 * PAGE), SECOND: random.Random(2).randbytes(3 * PAGE + 100)}
 UNTOUCHED = b"\xee"
 
@@ -47,7 +49,8 @@ class Bed:
     """An old directory with the files as they were, and a new one whose files are full of other bytes."""
 
     def __init__(self, folder: Path) -> None:
-        self.old, self.new = folder / "old", folder / "new"
+        self.old = folder / "old"
+        self.new = folder / "new"
         for root in (self.old, self.new):
             (root / FOLDER).mkdir(parents=True)
         for path, content in CONTENT.items():
@@ -56,9 +59,12 @@ class Bed:
 
     def source(self, *pieces: tuple[str, list[int], list[bool] | None]) -> SourcePack:
         """`pieces`: file, pages, and which of them are wanted: None all, an empty list none."""
-        some, places, at = list[tuple[File, Piece]](), dict[int, Destination](), 0
+        some = list[tuple[File, Piece]]()
+        places = dict[int, Destination]()
+        at = 0
         for path, pages, wanted in pieces:
-            file, piece = a_file(path), a_piece(path, pages, at)
+            file = a_file(path)
+            piece = a_piece(path, pages, at)
             some.append((file, piece))
             if wanted is None or wanted:
                 places[at] = Destination(file, file.size, None if wanted is None else bits(wanted))
@@ -257,7 +263,8 @@ def test_which_directory_can_be_read(tmp_path: Path, old: str, new: str, word: s
 def test_parts_are_all_of_a_piece_in_its_order(drawn: set[int], gap: int, block: int, data: st.DataObject) -> None:
     # Pages that follow each other are what is shared: some from a stretch, others from anywhere.
     pages = sorted(drawn | set(range(gap, min(400, gap + 150))))
-    piece, file = a_piece(FIRST, pages), a_file(FIRST)
+    piece = a_piece(FIRST, pages)
+    file = a_file(FIRST)
     wanted = data.draw(st.one_of(st.none(), st.lists(st.booleans(), min_size=len(pages), max_size=len(pages))))
     limit = data.draw(st.one_of(st.just(file.size), st.integers(pages[0] * PAGE + 1, file.size)))
     place = Destination(file, limit, None if wanted is None or limit < file.size else bits(wanted))
@@ -267,7 +274,8 @@ def test_parts_are_all_of_a_piece_in_its_order(drawn: set[int], gap: int, block:
         span = part.span
         assert span.at == at
         assert span.size > 0
-        first, last = span.at // PAGE, (span.at + span.size - 1) // PAGE
+        first = span.at // PAGE
+        last = (span.at + span.size - 1) // PAGE
         assert pages[last] - pages[first] == last - first
         assert span.offset == pages[first] * PAGE + span.at % PAGE
         at += span.size

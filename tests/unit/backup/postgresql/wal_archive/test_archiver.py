@@ -65,7 +65,8 @@ async def push(archiver: Archiver, data: DataFolder, name: WalName) -> str:
 
 async def briefly(archiver: Archiver, data: DataFolder, name: WalName) -> str:
     """A push that is expected to wait in vain. One that is to succeed gets its time: machines differ."""
-    usual, archiver._patience = archiver._patience, 0.5
+    usual = archiver._patience
+    archiver._patience = 0.5
     try:
         return await push(archiver, data, name)
     finally:
@@ -73,7 +74,8 @@ async def briefly(archiver: Archiver, data: DataFolder, name: WalName) -> str:
 
 
 async def test_a_backlog_is_stored_ahead_of_the_asking(tmp_path: Path) -> None:
-    data, store = DataFolder(tmp_path / "d"), MemoryStore()
+    data = DataFolder(tmp_path / "d")
+    store = MemoryStore()
     names = [data.finish(1, n, fill=bytes([n])) for n in range(1, 9)]
     async with running(data, store) as archiver:
         assert await push(archiver, data, names[0]) == "ok"
@@ -150,7 +152,8 @@ async def test_what_waits_is_said_while_the_store_was_never_reached(tmp_path: Pa
 
 
 async def test_a_refused_file_is_never_acknowledged_and_holds_up_no_other(tmp_path: Path) -> None:
-    data, store = DataFolder(tmp_path / "d"), MemoryStore()
+    data = DataFolder(tmp_path / "d")
+    store = MemoryStore()
     bad = data.write("000000010000000000000001", b"short")
     good = data.finish(1, 2)
     async with running(data, store) as archiver:
@@ -166,8 +169,10 @@ async def test_a_refused_file_is_never_acknowledged_and_holds_up_no_other(tmp_pa
 
 
 async def test_a_file_that_is_gone_holds_up_no_other(tmp_path: Path) -> None:
-    data, store = DataFolder(tmp_path / "d"), MemoryStore()
-    gone, good = data.finish(1, 1), data.finish(1, 2)
+    data = DataFolder(tmp_path / "d")
+    store = MemoryStore()
+    gone = data.finish(1, 1)
+    good = data.finish(1, 2)
     (data.wal / gone.text).unlink()
     async with running(data, store) as archiver:
         assert await push(archiver, data, good) == "ok"
@@ -175,7 +180,8 @@ async def test_a_file_that_is_gone_holds_up_no_other(tmp_path: Path) -> None:
 
 
 async def test_other_content_under_a_stored_name(tmp_path: Path) -> None:
-    data, store = DataFolder(tmp_path / "d"), MemoryStore()
+    data = DataFolder(tmp_path / "d")
+    store = MemoryStore()
     name = data.finish(1, 1, fill=b"one")
     vault(store).put(name, wal(1, 1, fill=b"two"))
     before = dict(store.objects)
@@ -187,7 +193,8 @@ async def test_other_content_under_a_stored_name(tmp_path: Path) -> None:
 
 async def test_the_beginning_of_a_last_segment_is_stored_once(tmp_path: Path) -> None:
     """A demotion stored it and was called off; PostgreSQL's own has other remains behind the end."""
-    data, store = DataFolder(tmp_path / "d"), MemoryStore()
+    data = DataFolder(tmp_path / "d")
+    store = MemoryStore()
     name = named(f"{segment_name(1, SEGMENT_SIZE)}.partial")
     vault(store).put(name, wal(1, 1, fill=b"up to its end"))
     data.write(name.text, wal(1, 1, fill=b"up to its end, and remains"))
@@ -197,7 +204,8 @@ async def test_the_beginning_of_a_last_segment_is_stored_once(tmp_path: Path) ->
 
 
 async def test_a_file_that_changes_after_it_was_stored_is_looked_at_again(tmp_path: Path) -> None:
-    data, store = DataFolder(tmp_path / "d"), MemoryStore()
+    data = DataFolder(tmp_path / "d")
+    store = MemoryStore()
     name = data.finish(1, 1, fill=b"one")
     async with running(data, store) as archiver:
         while not archiver.report().stored:  # noqa: ASYNC110 - the same
@@ -207,7 +215,9 @@ async def test_a_file_that_changes_after_it_was_stored_is_looked_at_again(tmp_pa
 
 
 async def test_another_servers_file_is_not_answered_for(tmp_path: Path) -> None:
-    data, other, store = DataFolder(tmp_path / "d"), DataFolder(tmp_path / "o"), MemoryStore()
+    data = DataFolder(tmp_path / "d")
+    other = DataFolder(tmp_path / "o")
+    store = MemoryStore()
     data.finish(1, 1)
     name = other.finish(1, 1)
     async with running(data, store) as archiver:
@@ -216,8 +226,10 @@ async def test_another_servers_file_is_not_answered_for(tmp_path: Path) -> None:
 
 
 async def test_a_replica_keeps_what_the_primary_has_not_stored(tmp_path: Path) -> None:
-    data, store = DataFolder(tmp_path / "d"), MemoryStore()
-    one, two = data.finish(1, 1), data.finish(1, 2)
+    data = DataFolder(tmp_path / "d")
+    store = MemoryStore()
+    one = data.finish(1, 1)
+    two = data.finish(1, 2)
     vault(store).put(one, (data.wal / one.text).read_bytes())
     async with running(data, store, leads=False) as archiver:
         assert await push(archiver, data, one) == "ok"
@@ -231,8 +243,10 @@ async def test_a_replica_keeps_what_the_primary_has_not_stored(tmp_path: Path) -
 
 async def test_a_replica_stores_what_nobody_else_does(tmp_path: Path) -> None:
     """Its primary may be a younger copy that never had the file: it would be kept here for ever."""
-    data, store = DataFolder(tmp_path / "d"), MemoryStore()
-    old, new = data.finish(1, 1), data.finish(1, 2)
+    data = DataFolder(tmp_path / "d")
+    store = MemoryStore()
+    old = data.finish(1, 1)
+    new = data.finish(1, 2)
     before = time.time() - module.STORES_ITSELF - 10
     os.utime(data.status / f"{old}.ready", (before, before))
     async with running(data, store, leads=False) as archiver:
@@ -248,8 +262,10 @@ async def test_a_segment_that_was_left_in_its_middle_waits_for_the_one_that_goes
     """A replica marks it when it follows to the next timeline. What lies behind the end is anything: an old primary may
     have stored the whole, another replica has other remains there."""
     monkeypatch.setattr(module, "STORES_ITSELF", 0.0)
-    data, store = DataFolder(tmp_path / "d"), MemoryStore()
-    before, left = data.finish(1, 2, fill=b"same"), data.finish(1, 3, fill=b"replica's remains")
+    data = DataFolder(tmp_path / "d")
+    store = MemoryStore()
+    before = data.finish(1, 2, fill=b"same")
+    left = data.finish(1, 3, fill=b"replica's remains")
     vault(store).put(before, (data.wal / before.text).read_bytes())
     vault(store).put(left, wal(1, 3, fill=b"old primary's"))
     data.write("00000002.history", b"# a number that was passed over\n")
@@ -270,7 +286,8 @@ async def test_a_segment_that_was_left_in_its_middle_waits_for_the_one_that_goes
 
 async def test_one_whose_continuation_went_before_there_was_an_archive_holds_up_nothing(tmp_path: Path) -> None:
     """PostgreSQL asks for the oldest first, and keeps all that came after it until that one is stored."""
-    data, store = DataFolder(tmp_path / "d"), MemoryStore()
+    data = DataFolder(tmp_path / "d")
+    store = MemoryStore()
     left = data.finish(1, 3, fill=b"old")
     data.write("00000002.history", b"1\t0/3800000\tpromoted\n")
     async with running(data, store, patience=0.3) as archiver:
@@ -285,7 +302,8 @@ async def test_one_whose_continuation_went_before_there_was_an_archive_holds_up_
 
 
 async def test_a_segment_that_was_left_at_its_end_is_one_like_others(tmp_path: Path) -> None:
-    data, store = DataFolder(tmp_path / "d"), MemoryStore()
+    data = DataFolder(tmp_path / "d")
+    store = MemoryStore()
     names = [data.finish(1, 2), data.finish(1, 3)]
     data.write("00000002.history", b"1\t0/4000000\tpromoted\n")
     async with running(data, store) as archiver:
@@ -295,7 +313,8 @@ async def test_a_segment_that_was_left_at_its_end_is_one_like_others(tmp_path: P
 
 
 async def test_a_history_that_nobody_asks_for_any_more_is_stored_too(tmp_path: Path) -> None:
-    data, store = DataFolder(tmp_path / "d"), MemoryStore()
+    data = DataFolder(tmp_path / "d")
+    store = MemoryStore()
     (data.wal / "00000002.history").write_bytes(b"1\t0/1000000\tpromoted\n")
     name = data.finish(2, 1)
     async with running(data, store) as archiver:
@@ -306,7 +325,8 @@ async def test_a_history_that_nobody_asks_for_any_more_is_stored_too(tmp_path: P
 
 async def test_a_refused_history_is_not_tried_without_a_pause(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(Backoff, "longer", lambda self, now, **_: Backoff(self.failures + 1, now + 60))
-    data, store = DataFolder(tmp_path / "d"), MemoryStore()
+    data = DataFolder(tmp_path / "d")
+    store = MemoryStore()
     (data.wal / "00000002.history").write_bytes(b"1\t0/1000000\tpromoted\n")
     vault(store).put(named("00000002.history"), b"1\t0/2000000\tanother\n")
     name = data.finish(2, 1)
@@ -317,7 +337,8 @@ async def test_a_refused_history_is_not_tried_without_a_pause(tmp_path: Path, mo
 
 
 async def test_another_systems_folder_is_refused(tmp_path: Path) -> None:
-    data, store = DataFolder(tmp_path / "d"), MemoryStore()
+    data = DataFolder(tmp_path / "d")
+    store = MemoryStore()
     store.objects["owner.json"] = b'{"cluster":null,"system_identifier":"1"}'
     name = data.finish(1, 1)
     async with running(data, store, patience=0.3) as archiver:
@@ -328,7 +349,8 @@ async def test_another_systems_folder_is_refused(tmp_path: Path) -> None:
 
 async def test_files_of_data_that_took_the_place_are_not_stored_among_those_of_before(tmp_path: Path) -> None:
     """A Restore in place exchanges the two folders while this process works for the first."""
-    data, store = DataFolder(tmp_path / "d"), MemoryStore()
+    data = DataFolder(tmp_path / "d")
+    store = MemoryStore()
     name = data.finish(1, 1)
     async with running(data, store, patience=1.0) as archiver:
         assert await push(archiver, data, name) == "ok"
@@ -343,7 +365,8 @@ async def test_files_of_data_that_took_the_place_are_not_stored_among_those_of_b
 
 
 async def test_nothing_is_fetched_for_data_that_took_the_place(tmp_path: Path) -> None:
-    data, store = DataFolder(tmp_path / "d"), MemoryStore()
+    data = DataFolder(tmp_path / "d")
+    store = MemoryStore()
     vault(store).put(named("000000010000000000000001"), wal(1, 1))
     folder = WalDirectory(data.root)
     fetcher = Fetcher(lambda: vault(store), folder.own_system, tmp_path / "spool", prefetch=0, patience=0.0)
@@ -357,9 +380,11 @@ async def test_nothing_is_fetched_for_data_that_took_the_place(tmp_path: Path) -
 async def test_a_new_key_stalls_nothing_while_the_earlier_one_is_there(tmp_path: Path) -> None:
     """After a failover each archiver compares the timeline's history, which was stored under the key of that day."""
     new = Kek.generate()
-    data, store = DataFolder(tmp_path / "d"), MemoryStore()
+    data = DataFolder(tmp_path / "d")
+    store = MemoryStore()
     history = data.write("00000002.history", b"1\t0/1000000\tpromoted\n")
-    first, second = data.finish(2, 1), data.finish(2, 2)
+    first = data.finish(2, 1)
+    second = data.finish(2, 2)
     for name in (history, first):
         vault(store).put(name, (data.wal / name.text).read_bytes())
     data.acknowledge(history)
@@ -380,7 +405,8 @@ def test_a_segment_that_is_mostly_empty_is_given_whole(
     if not can_allocate:
         monkeypatch.delattr("os.posix_fallocate")
     store = MemoryStore()
-    name, data = named(segment_name(1, 5 * SEGMENT_SIZE)), wal(1, 5, fill=b"a few records")
+    name = named(segment_name(1, 5 * SEGMENT_SIZE))
+    data = wal(1, 5, fill=b"a few records")
     vault(store).put(name, data)
     fetcher = Fetcher(lambda: vault(store), lambda: SYSTEM, tmp_path / "spool", prefetch=0)
     found = asyncio.run(fetcher.fetch(name.text))
@@ -391,7 +417,8 @@ def test_a_segment_that_is_mostly_empty_is_given_whole(
 
 
 async def test_the_archive_is_complete_until_the_primary_last_wrote_to_a_stored_segment(tmp_path: Path) -> None:
-    data, store = DataFolder(tmp_path / "d"), MemoryStore()
+    data = DataFolder(tmp_path / "d")
+    store = MemoryStore()
     async with running(data, store, leads=False) as archiver, asyncio.timeout(20):
         received = data.finish(1, 1)
         archiver.set_role(leads=True, flushed=WalPosition(1, received.end))

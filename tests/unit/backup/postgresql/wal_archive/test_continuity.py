@@ -61,7 +61,8 @@ def test_the_window_grows_only_along_unbroken_wal(segments, history, known, wind
 
 def test_a_pending_or_filled_segment_is_no_gap():
     store = archive(MemoryStore(), "1:2 1:4")
-    scan, third = ArchiveScan(store, "here", ()), segment_name(1, 3 * SEGMENT_SIZE)
+    scan = ArchiveScan(store, "here", ())
+    third = segment_name(1, 3 * SEGMENT_SIZE)
 
     def advance(pending):
         wal = scan.advance(pending, 540.0)

@@ -51,7 +51,8 @@ def data(tmp_path: Path) -> DataFolder:
     ],
 )
 def test_unmarked_segment(data: DataFolder, timeline: int, number: int, content: dict, is_uploaded: bool) -> None:
-    repository, name = vault(MemoryStore()), name_of(timeline, number)
+    repository = vault(MemoryStore())
+    name = name_of(timeline, number)
     repository.claim()
     repository.put(name_of(1, 3), wal(1, 3))
     before = repository.get(name)
@@ -64,7 +65,8 @@ def test_unmarked_segment(data: DataFolder, timeline: int, number: int, content:
 
 def test_a_new_bucket_gets_the_segments_that_its_backup_needs(data: DataFolder, tmp_path: Path) -> None:
     store = LocalDirectory(LocalStore(path=str(tmp_path), prefix="store"))
-    repository, names = vault(store), [data.finish(1, number, SWITCH) for number in (1, 2, 3)]
+    repository = vault(store)
+    names = [data.finish(1, number, SWITCH) for number in (1, 2, 3)]
     repository.claim()
     for name in names:
         data.acknowledge(name)

@@ -92,7 +92,8 @@ def test_a_new_key_opens_all_and_a_run_that_died_is_run_again(store: LocalDirect
 
 
 def test_what_the_old_key_does_not_open_is_named_and_a_false_slot_is_found_out(store: LocalDirectory) -> None:
-    mine, other = add(store, 2), add(store, 1, key=FOREIGN)
+    mine = add(store, 2)
+    other = add(store, 1, key=FOREIGN)
     done = {h.what: h for h in key_rotation.rotate(store, [KEY], NEW)}
     assert done[mine.body.name].error == ""
     assert FOREIGN.id in done[other.body.name].error

@@ -28,7 +28,8 @@ def read(store: MemoryStore, *keys: Kek, **how: bool) -> ArchiveVerification:
 
 
 def test_a_changed_byte_of_an_archive_in_the_clear_is_found() -> None:
-    store, key = MemoryStore(), NAME.key(encrypted=False)
+    store = MemoryStore()
+    key = NAME.key(encrypted=False)
     whole = store.objects[key] = objects.compress(DATA)
     assert read(store) == ArchiveVerification(1, {}, {}, 0)
     for at in (0, 5000, len(whole) - 1):

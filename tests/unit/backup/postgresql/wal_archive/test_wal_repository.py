@@ -70,7 +70,8 @@ def test_a_bad_segment_is_never_stored(keys: tuple[Kek, ...]) -> None:
 
 
 def test_the_store_learns_nothing_from_equal_content() -> None:
-    one, two = MemoryStore(), MemoryStore()
+    one = MemoryStore()
+    two = MemoryStore()
     vault(one).put(NAME, DATA)
     vault(two).put(NAME, DATA)
     key = NAME.key(encrypted=True)
@@ -138,7 +139,8 @@ def test_a_swapped_object_is_refused() -> None:
 
 
 def test_keys() -> None:
-    store, new = MemoryStore(), Kek.generate()
+    store = MemoryStore()
+    new = Kek.generate()
     vault(store).put(NAME, DATA)
     with pytest.raises(Refused) as error:
         vault(store, keys=(new,)).get(NAME)
@@ -181,7 +183,8 @@ def test_a_data_key_lives_for_a_day() -> None:
 
 
 def test_a_secret_that_is_replaced_wraps_from_then_on_and_the_earlier_key_still_opens() -> None:
-    new, there = Kek.generate(), [[KEY]]
+    new = Kek.generate()
+    there = [[KEY]]
 
     def reread() -> list[Kek]:
         if not there[0]:

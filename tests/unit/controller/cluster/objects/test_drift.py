@@ -8,7 +8,8 @@ import pytest
 
 from matriarch.controller.cluster.objects.drift import comparable, has_stale_pooler_entries, is_there
 
-OWNER, OTHER = {"uid": "1", "kind": "DatabaseCluster"}, {"uid": "2", "kind": "Restore"}
+OWNER = {"uid": "1", "kind": "DatabaseCluster"}
+OTHER = {"uid": "2", "kind": "Restore"}
 
 
 @pytest.mark.parametrize(

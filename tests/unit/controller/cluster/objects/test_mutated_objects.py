@@ -38,7 +38,9 @@ def test_only_what_came_when_the_same_was_wanted_is_expected(wanted: Any, found:
 
 
 def test_a_container_more_is_expected_too_and_one_that_came_as_wanted_is_forgotten() -> None:
-    rewritten, wanted, made = MutatedObjects(), deployment("postgres"), deployment("postgres")
+    rewritten = MutatedObjects()
+    wanted = deployment("postgres")
+    made = deployment("postgres")
     made["spec"]["template"]["spec"]["containers"].append(SIDECAR)
     rewritten.applied(wanted, made, NOW)
     assert rewritten.expected(wanted, made, NOW)
@@ -48,7 +50,9 @@ def test_a_container_more_is_expected_too_and_one_that_came_as_wanted_is_forgott
 
 
 def test_now_and_then_it_is_applied_again_for_whoever_rewrote_it_may_be_gone() -> None:
-    rewritten, wanted, made = MutatedObjects(), deployment("postgres"), deployment("mirror/postgres")
+    rewritten = MutatedObjects()
+    wanted = deployment("postgres")
+    made = deployment("mirror/postgres")
     rewritten.applied(wanted, made, NOW)
     assert rewritten.expected(wanted, made, NOW + LASTS - timedelta(seconds=1))
     assert not rewritten.expected(wanted, made, NOW + LASTS)

@@ -48,7 +48,9 @@ class Command(BaseCommand):
         return uuid.UUID(int=self.random.getrandbits(128), version=4)
 
     def add_article(self, section, number):
-        title, time, live = self.text(4), START + timedelta(hours=8 * number), number % 20 != 19
+        title = self.text(4)
+        time = START + timedelta(hours=8 * number)
+        live = number % 20 != 19
         article = ArticlePage(
             title=title,
             draft_title=title,

@@ -31,7 +31,8 @@ class Command(BaseCommand):
 
 def visit(article, number):
     """Request pages, and run the queries of a home page, a search page, a feed and a calendar."""
-    visitor, articles = Client(), ArticlePage.objects.live()
+    visitor = Client()
+    articles = ArticlePage.objects.live()
     get(visitor, article.url)
     get(visitor, article.get_parent().url)
     get(visitor, f"/missing-{number}/", 404)
