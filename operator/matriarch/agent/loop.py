@@ -120,7 +120,7 @@ class Loop:
             instance.report.state = "waiting" if instance.report.state != "fenced" else "fenced"
             instance.report.reason = step.why
             return float((step.again_in or SECOND // 2) / SECOND)
-        actions: dict[str, Callable[[], Awaitable[float]]] = {  # every kind of Step except `wait`
+        actions: dict[str, Callable[[], Awaitable[float]]] = {  # every kind of RoleStep except `wait`
             "initialize": self._initialize,
             "record-bootstrap": self._record_bootstrap,
             "clone": self._clone,

@@ -27,7 +27,7 @@ from matriarch.api.model import (
     list_map,
 )
 from matriarch.api.restore import ApplicationSelector
-from matriarch.api.status import AGE, MESSAGE, READY, Failure, Status, Step
+from matriarch.api.status import AGE, MESSAGE, READY, Failure, Status, StepStatus
 
 MigrationName = Annotated[str, Field(min_length=1, max_length=255)]
 Strings = Annotated[list[str], Field(max_length=100, json_schema_extra=LIST_ATOMIC)]
@@ -267,7 +267,9 @@ class MigrationStatus(Status):
     """Observed state of the migrations."""
 
     run: MigrationRun | None = None
-    steps: Annotated[list[Step], Field(max_length=16, json_schema_extra=list_map("name"))] = Field(default_factory=list)
+    steps: Annotated[list[StepStatus], Field(max_length=16, json_schema_extra=list_map("name"))] = Field(
+        default_factory=list
+    )
     job: str | None = None
     """The newest Job. Its log has the full report."""
     backup: str | None = None

@@ -46,7 +46,7 @@ from matriarch.api.model import (
     list_map,
 )
 from matriarch.api.quantities import SIZE
-from matriarch.api.status import AGE, MESSAGE, Failure, OneShot, Progress, Status, Step
+from matriarch.api.status import AGE, MESSAGE, Failure, OneShot, Progress, Status, StepStatus
 
 
 class BackupRef(Model):
@@ -514,7 +514,9 @@ class RestoreStatus(Status):
     finished_at: Time | None = None
     step: Annotated[str, Field(max_length=64)] | None = None
     """The current step."""
-    steps: Annotated[list[Step], Field(max_length=24, json_schema_extra=list_map("name"))] = Field(default_factory=list)
+    steps: Annotated[list[StepStatus], Field(max_length=24, json_schema_extra=list_map("name"))] = Field(
+        default_factory=list
+    )
     progress: Progress | None = None
     verification: Verification | None = None
     recovered: Recovered | None = None

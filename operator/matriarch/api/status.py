@@ -69,7 +69,7 @@ class Progress(Model):
     message: Annotated[str, Field(max_length=1024)] | None = None
 
 
-class Step(Model):
+class StepStatus(Model):
     """One step of a longer procedure."""
 
     name: Annotated[str, Field(min_length=1, max_length=64)]

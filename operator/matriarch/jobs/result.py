@@ -154,7 +154,7 @@ class BaseResult:
 class WalResult:
     """The findings of a WAL archive check, and the expiry step that it took."""
 
-    step: str  # a value of decide.backup.wal_retention.Step
+    step: str  # a value of decide.backup.wal_retention.WalRetentionStep
     going: int  # files that are no longer needed
     going_bytes: int
     deleted: int

@@ -14,7 +14,7 @@ from matriarch.migrations.drivers.base import Table
 from matriarch.migrations.source import Engine, MigrationFile
 from matriarch.migrations.squawk import LOCKING_RULES, find_locking
 from matriarch.migrations.statements import IDENTIFIER, QUALIFIED, Statement, parse_name, split_clauses
-from matriarch.migrations.steps import Step, is_atomic, plan_steps
+from matriarch.migrations.steps import StatementGroup, is_atomic, plan_steps
 
 Kind = Literal["Destructive", "Locking", "NotAtomic", "MayFail"]
 
@@ -115,7 +115,7 @@ def _may_lock(statement: Statement, existing: ExistingData) -> bool:
     return statement.match(r"(DROP INDEX|REINDEX)\b") is not None
 
 
-def _not_atomic(file: MigrationFile, steps: Sequence[Step]) -> Finding:
+def _not_atomic(file: MigrationFile, steps: Sequence[StatementGroup]) -> Finding:
     if outside := next((step for step in steps if not step.transactional), None):
         message = "Cannot run in a transaction, so a failure can leave the migration partly applied."
         return _finding(file, outside.statements[0], "NotAtomic", "outside-transaction", message)

@@ -21,7 +21,7 @@ from matriarch.migrations.guards.losses import Loss, side_effect_warning
 from matriarch.migrations.history import HistoryRow, new_row, now
 from matriarch.migrations.reasons import MigrationReason
 from matriarch.migrations.source import MigrationFile
-from matriarch.migrations.steps import Step, is_atomic, plan_steps
+from matriarch.migrations.steps import StatementGroup, is_atomic, plan_steps
 
 Outcome = Literal["RolledBack", "Partial", "Unknown"]
 
@@ -81,7 +81,7 @@ async def apply_migration(
         steps = plan_steps(file, database.engine, separately=separately, procedures=procedures)
         if suspected and not is_atomic(steps):
             refusal = StepError(MigrationReason.DESTRUCTIVE, "It drops data, and cannot run in one transaction")
-            return replace(describe_failure(file.name, [Step(())], 0, refusal), unallowed=tuple(suspected))
+            return replace(describe_failure(file.name, [StatementGroup(())], 0, refusal), unallowed=tuple(suspected))
         if not steps[0].transactional:
             await database.save_history(table, [_row_before(row, steps, 0)])
     except MatriarchError as error:
@@ -118,7 +118,7 @@ async def apply_migration(
     return AppliedMigration(file.name, seconds, is_atomic(steps), strongest, tuple(warnings), effects, losses)
 
 
-def _row_before(row: HistoryRow, steps: Sequence[Step], index: int) -> HistoryRow:
+def _row_before(row: HistoryRow, steps: Sequence[StatementGroup], index: int) -> HistoryRow:
     """Return the history row for the time when all steps before `index` have committed."""
     if index == len(steps):
         return replace(row, finished_at=now(), applied_steps_count=1)
@@ -128,7 +128,7 @@ def _row_before(row: HistoryRow, steps: Sequence[Step], index: int) -> HistoryRo
     return replace(row, logs=f"The migration is still running or was interrupted. {progress}{rest}")
 
 
-def describe_failure(name: str, steps: Sequence[Step], index: int, error: StepError) -> Failure:
+def describe_failure(name: str, steps: Sequence[StatementGroup], index: int, error: StepError) -> Failure:
     """Say what remains of a migration whose step `index` failed. Pure."""
     step = steps[index]
     earlier = f"The statements before line {step.line} were applied. " if index else ""

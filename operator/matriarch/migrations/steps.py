@@ -35,7 +35,7 @@ _INNER_COMMIT = re.compile(r"(?:^|;|\b(?:BEGIN|THEN|ELSE|LOOP) )COMMIT(?:;| AND\
 
 
 @dataclass(frozen=True, slots=True)
-class Step:
+class StatementGroup:
     statements: tuple[Statement, ...]
     transactional: bool = True
     foreign_keys: bool = True  # SQLite: False switches them off before BEGIN and checks them before COMMIT
@@ -53,13 +53,13 @@ class Step:
             yield from [batch] if together else ((statement,) for statement in batch)
 
 
-def is_atomic(steps: Sequence[Step]) -> bool:
+def is_atomic(steps: Sequence[StatementGroup]) -> bool:
     return len(steps) == 1 and steps[0].transactional
 
 
 def plan_steps(
     file: MigrationFile, engine: Engine, *, separately: bool = False, procedures: Sequence[tuple[str, str]] = ()
-) -> list[Step]:
+) -> list[StatementGroup]:
     """Return at least one step. Raises Refused (BadMigrationSource).
 
     `separately` gives each statement outside BEGIN … COMMIT its own step. It is for files that PostgreSQL has refused
@@ -71,7 +71,7 @@ def plan_steps(
     statements = list(split_statements(file.sql, engine))
     commit_after = _enum_commit_points(statements)
     committing = _committing_blocks(statements, procedures)
-    steps: list[Step] = []
+    steps: list[StatementGroup] = []
     group: list[Statement] = []
     in_block = False  # between the file's own BEGIN and COMMIT
     pragma_on = file.foreign_keys != "off"
@@ -82,7 +82,7 @@ def plan_steps(
             # With foreign keys on, the DROP TABLE of a rebuild would delete the rows of child tables.
             drops = engine == "sqlite" and any(statement.match(r"DROP TABLE\b") for statement in group)
             keys = not (drops or without_cascades or file.foreign_keys == "deferred")
-            steps.append(Step(tuple(group), foreign_keys=keys, without_cascades=frozenset(without_cascades)))
+            steps.append(StatementGroup(tuple(group), foreign_keys=keys, without_cascades=frozenset(without_cascades)))
         group.clear()
         without_cascades.clear()
 
@@ -108,7 +108,7 @@ def plan_steps(
             or (separately and statement.match(r"(DO|CALL)\b"))
         ):
             close_group()
-            steps.append(Step((statement,), transactional=False))
+            steps.append(StatementGroup((statement,), transactional=False))
         else:
             if not pragma_on and not statement.match(r"(PRAGMA|CREATE)\b"):
                 without_cascades.add(len(group))
@@ -116,7 +116,7 @@ def plan_steps(
             if not in_block and (separately or index in commit_after):
                 close_group()
     close_group()
-    return steps or [Step(())]
+    return steps or [StatementGroup(())]
 
 
 def savepoint(statement: Statement, engine: Engine) -> tuple[str, str]:

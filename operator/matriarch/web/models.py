@@ -51,7 +51,7 @@ class Backup(TypedDict):
     watch: Watch
 
 
-class Step(TypedDict):
+class StepSummary(TypedDict):
     name: str
     state: str
     message: str | None
@@ -70,7 +70,7 @@ class Restore(TypedDict):
     started: Time | None
     completed: Time | None
     safetyBackup: Annotated[str | None, "The Backup that holds the replaced data."]
-    steps: list[Step]
+    steps: list[StepSummary]
     progress: Progress | None
     watch: Watch
 
@@ -141,7 +141,7 @@ class RehearsedMigration(MigrationTiming):
 
 
 class MigrationRun(TypedDict):
-    steps: list[Step]
+    steps: list[StepSummary]
     findings: list[StatementFinding]
     warnings: list[str]
     rehearsal: Annotated[list[RehearsedMigration], "Of many, those that lost data and the slowest."]

@@ -221,7 +221,7 @@ def _rehearsed(timing: Mapping[str, Any]) -> models.RehearsedMigration:
     }
 
 
-def _steps(status: Mapping[str, Any]) -> list[models.Step]:
+def _steps(status: Mapping[str, Any]) -> list[models.StepSummary]:
     steps = status.get("steps") or ()
     return [{"name": step["name"], "state": step["state"], "message": step.get("message")} for step in steps]
 

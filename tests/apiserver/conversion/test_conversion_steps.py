@@ -45,7 +45,7 @@ async def restore_first_member(world, monkeypatch, obstacles):
     monkeypatch.setattr(conversion, "sql", SimpleNamespace(connect=lambda *_: contextlib.nullcontext()))
     monkeypatch.setattr(conversion, "read_obstacles", AsyncMock(return_value=obstacles))
     await start(world)
-    await advance(world, step=conversion.Step.CREATE, checked={"postgresVersion": "17.2"})
+    await advance(world, step=conversion.RestoreStep.CREATE, checked={"postgresVersion": "17.2"})
     await settle(world)
     status = await advance(world, phase="Complete")
     await settle(world)
@@ -91,7 +91,7 @@ async def test_the_cluster_gets_all_settings_of_the_restore(cluster_world, membe
         "co": {"mode": "sharded", "sharded": sharded},
     }[member]
     await start(cluster_world, replication)
-    await advance(cluster_world, member, step=conversion.Step.CREATE, checked={"postgresVersion": "17.2"})
+    await advance(cluster_world, member, step=conversion.RestoreStep.CREATE, checked={"postgresVersion": "17.2"})
     assert (await cluster_world.resource())["spec"]["replication"] == replication
 
 

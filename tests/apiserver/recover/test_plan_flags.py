@@ -8,7 +8,7 @@ from datetime import UTC, datetime
 import pytest
 
 from matriarch.cli.recover.journal import Journal, write_journal
-from matriarch.decide.recover.steps import Action, Plan, Step
+from matriarch.decide.recover.steps import Action, Plan, RecoveryStep
 from tests.api_manifests import REPLICA, manifest
 from tests.apiserver.backup_world import SYSTEM
 from tests.insights.health.cli import matriarch
@@ -38,7 +38,10 @@ def steps(output):
 
 async def leave_unfinished_plan(world, procedure):
     plan = Plan(
-        findings=(), steps=(Step(Action.PROMOTE_SITE, "earlier"),), serving_cluster="standby", since=datetime.now(UTC)
+        findings=(),
+        steps=(RecoveryStep(Action.PROMOTE_SITE, "earlier"),),
+        serving_cluster="standby",
+        since=datetime.now(UTC),
     )
     await write_journal(
         world.kube, world.namespace, Journal(cluster="standby", procedure=procedure, arguments={}, plan=plan)

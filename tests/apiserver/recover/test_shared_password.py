@@ -5,7 +5,7 @@ import pytest
 from matriarch.cli.recover.context import Context
 from matriarch.cli.recover.sites import share_password
 from matriarch.common import pki
-from matriarch.decide.recover.steps import Action, Step
+from matriarch.decide.recover.steps import Action, RecoveryStep
 
 
 @pytest.mark.parametrize(
@@ -17,7 +17,7 @@ async def test_a_login_of_the_same_owner_is_copied(world, first, second, copied)
         metadata = {"name": f"{site}-app", "namespace": world.namespace}
         data = {"username": username, "password": site}
         await world.kube.create({"kind": "Secret", "metadata": metadata, "stringData": data})
-    step = Step(
+    step = RecoveryStep(
         Action.SHARE_PASSWORD, "second", {"peer": {"context": None, "namespace": world.namespace, "name": "first"}}
     )
 

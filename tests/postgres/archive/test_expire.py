@@ -11,7 +11,7 @@ from matriarch.backup.postgresql.wal_archive import expire
 from matriarch.backup.postgresql.wal_archive.listing import read_listing
 from matriarch.backup.postgresql.wal_archive.restorable import restorable
 from matriarch.decide.backup import wal_retention
-from matriarch.decide.backup.wal_retention import Step
+from matriarch.decide.backup.wal_retention import WalRetentionStep
 from matriarch.postgres.lsn import format_lsn, segment_name
 from matriarch.repository import catalog
 from matriarch.repository.spec import StoreSpec
@@ -22,14 +22,14 @@ from tests.postgres.backup.bed import Postgres
 from tests.postgres.backup.physbed import physical_backup, physical_restore
 
 
-def run(store: Store, window: timedelta | None = None) -> tuple[Step, tuple[str, ...]]:
+def run(store: Store, window: timedelta | None = None) -> tuple[WalRetentionStep, tuple[str, ...]]:
     """One run, begun anew after a kill at each of its changes."""
     while True:
         looked = expire.plan_expiry(store, [KEY], window)
         try:
             turn = expire.apply_expiry(Mortal(store, 1), looked)  # type: ignore[arg-type]  # a store, by delegation
         except Killed:
-            if looked.turn.step is Step.DELETE:
+            if looked.turn.step is WalRetentionStep.DELETE:
                 continue
             return looked.turn.step, ()
         return turn.step, turn.gone
@@ -51,7 +51,7 @@ def test_old_wal_goes_and_the_backup_that_stays_replays_to_the_end(
         for n in range(3):
             server.sql(f"INSERT INTO marks VALUES ({n})", "SELECT pg_switch_wal()")
         wait(lambda: not ready(server), "all is stored")
-        assert run(where) == (Step.MARK, ()), "only what lies before the first backup"
+        assert run(where) == (WalRetentionStep.MARK, ()), "only what lies before the first backup"
         second = physical_backup(where, server, key=KEY)
         for n in range(3, 5):
             server.sql(f"INSERT INTO marks VALUES ({n})", "SELECT pg_switch_wal()")
@@ -68,21 +68,21 @@ def test_old_wal_goes_and_the_backup_that_stays_replays_to_the_end(
 
     # The mark is young; then a backup is running; then there is no doubt and time has passed.
     catalog.delete_backup(where, first.manifest)
-    assert run(where)[0] is Step.WAIT
+    assert run(where)[0] is WalRetentionStep.WAIT
     monkeypatch.setattr(wal_retention, "WAIT", timedelta(minutes=-1))  # S3 tells whole seconds
     where.put(catalog.marker_key("abc"), b"{}")
-    assert run(where)[0] is Step.UNMARK
+    assert run(where)[0] is WalRetentionStep.UNMARK
     assert "is running" in (expire.plan_expiry(where, [KEY], None).plan.frozen or "")
     where.delete(catalog.marker_key("abc"))
     assert [s.name.text for s in read_listing(where).files] == names
-    assert run(where, timedelta(days=1))[0] is Step.NOTHING  # the window has all of it
-    assert run(where)[0] is Step.MARK
+    assert run(where, timedelta(days=1))[0] is WalRetentionStep.NOTHING  # the window has all of it
+    assert run(where)[0] is WalRetentionStep.MARK
     run(where)
     begin = segment_name(1, expire.plan_expiry(where, [KEY], None).archive.backups[0].start)
     left = [s.name.text for s in read_listing(where).files]
     assert left == [n for n in names if n[:24] >= begin]
     assert 3 <= len(left) < len(names)
-    assert run(where)[0] in (Step.UNMARK, Step.NOTHING)
+    assert run(where)[0] in (WalRetentionStep.UNMARK, WalRetentionStep.NOTHING)
     assert where.get(expire.MARK) is None
     assert restorable(where, [KEY]).recovery.reaches == (of_second,)
 

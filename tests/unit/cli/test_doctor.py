@@ -10,7 +10,7 @@ from matriarch.cli.doctor.backups import BackupFacts, check_backups
 from matriarch.cli.doctor.migrations import check_migrations
 from matriarch.cli.doctor.replication import check_replication
 from matriarch.cli.kubernetes.doctor import backup_facts, migration_facts, replication_facts
-from matriarch.decide.migration.facts import Step
+from matriarch.decide.migration.facts import MigrationStep
 
 NOW = datetime(2026, 11, 23, 9, 0, tzinfo=UTC)
 
@@ -109,5 +109,5 @@ def test_migrations(migration, expected):
 
 @pytest.mark.parametrize(("state", "backup"), [("done", "before"), ("failed", "nightly")])
 def test_a_failed_deploy_returns_to_its_own_backup(state, backup):
-    migration = resource("Failed True Failed", backup="before", steps=[{"name": Step.BACKUP, "state": state}])
+    migration = resource("Failed True Failed", backup="before", steps=[{"name": MigrationStep.BACKUP, "state": state}])
     assert migration_facts(cluster(), migration).backup == backup

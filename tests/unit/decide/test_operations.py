@@ -21,7 +21,7 @@ from matriarch.decide.operations.holder import (
     find_holder,
 )
 from matriarch.decide.operations.resources import inherited, operations_of
-from matriarch.decide.restore.facts import Step as RestoreStep
+from matriarch.decide.restore.facts import RestoreStep
 from tests.unit.support.backups_namespace import NOW, make
 
 RECENT = NOW.isoformat()

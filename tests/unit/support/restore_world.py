@@ -14,7 +14,7 @@ from matriarch.decide.restore.facts import (
     HoldFacts,
     Mode,
     RestoreFacts,
-    Step,
+    RestoreStep,
     StepJob,
     StepState,
     TargetFacts,
@@ -39,18 +39,18 @@ OPEN = ClientAccess(lets_in=True)
 CLOSED = ClientAccess(requested_by="r1", closed_by="r1")
 KEY = JobDependency(kind="Secret", name="key", holds="the key of the backup", keys=("key",), found=frozenset({"key"}))
 
-WITH_TARGET = (Step.READY, Step.RESTORE, Step.PREPARE, Step.START)
+WITH_TARGET = (RestoreStep.READY, RestoreStep.RESTORE, RestoreStep.PREPARE, RestoreStep.START)
 OK = Result(ok=True)
 WRONG_KEY = Result(ok=False, reason="WrongKey", message="The backup is encrypted with key ab, key cd was given.")
 
 
-def before(mode: Mode, step: Step) -> dict[Step, StepState]:
+def before(mode: Mode, step: RestoreStep) -> dict[RestoreStep, StepState]:
     """All steps before `step` are done and it is at work."""
     steps = STEPS[mode]
     return dict.fromkeys(steps[: steps.index(step)], StepState.DONE) | {step: StepState.RUNNING}
 
 
-def facts(mode: Mode = Mode.NEW, step: Step | None = None, **given: Any) -> RestoreFacts:
+def facts(mode: Mode = Mode.NEW, step: RestoreStep | None = None, **given: Any) -> RestoreFacts:
     base: dict[str, Any] = {
         "name": "back",
         "uid": "r1",
@@ -65,7 +65,7 @@ def facts(mode: Mode = Mode.NEW, step: Step | None = None, **given: Any) -> Rest
         "source": None,
         "needs": (KEY,),
         "target": TARGET if mode.in_place else MADE if step in WITH_TARGET else None,
-        "target_uid": "t1" if step not in (None, Step.CHECK) else None,
+        "target_uid": "t1" if step not in (None, RestoreStep.CHECK) else None,
         "leftover": None,
         "rival": None,
         "safety_name": "back-before",

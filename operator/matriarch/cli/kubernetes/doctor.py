@@ -21,7 +21,7 @@ from matriarch.common.errors import MatriarchError
 from matriarch.decide.backup.outcome import backup_defect
 from matriarch.decide.cluster import stale_status
 from matriarch.decide.cluster.stale_status import is_stale
-from matriarch.decide.migration.facts import Step
+from matriarch.decide.migration.facts import MigrationStep
 from matriarch.kube.client import Kube, Object
 from matriarch.kube.errors import Forbidden, NotFound
 
@@ -156,7 +156,9 @@ async def _with_backup_state(kube: Kube, namespace: str, facts: MigrationFacts) 
 def _rollback_backup(cluster: Object, migration: Object) -> str | None:
     """After a failed deploy, that is the Backup from before it. Otherwise it is the newest one."""
     status = migration.get("status", {})
-    backed_up = any(step["name"] == Step.BACKUP and step.get("state") == "done" for step in status.get("steps") or ())
+    backed_up = any(
+        step["name"] == MigrationStep.BACKUP and step.get("state") == "done" for step in status.get("steps") or ()
+    )
     own = status.get("backup") if backed_up and is_true(migration, "Failed") else None
     return own or (cluster.get("status", {}).get("backup") or {}).get("lastBackup")
 

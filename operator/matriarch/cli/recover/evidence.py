@@ -13,7 +13,7 @@ from matriarch.cli.kubernetes.superuser import superuser_session
 from matriarch.cli.recover.context import Context, done
 from matriarch.common.errors import MatriarchError, Refused
 from matriarch.decide.recover.outcome import StepResult
-from matriarch.decide.recover.steps import Step
+from matriarch.decide.recover.steps import RecoveryStep
 from matriarch.kube.errors import Forbidden, NotFound
 from matriarch.kube.listing import backups_of
 from matriarch.resources import names
@@ -25,7 +25,7 @@ _SAVE_TIMEOUT = 20.0  # seconds; the intruder keeps access until this step ends
 _LOG_QUERY = {"timestamps": "true", "limitBytes": str(256 << 20)}
 
 
-async def keep_backups(context: Context, step: Step) -> StepResult:
+async def keep_backups(context: Context, step: RecoveryStep) -> StepResult:
     """WAL expiry needs no change, because it keeps all WAL since the oldest physical backup."""
     kube = context.kube
     namespace = context.namespace
@@ -40,7 +40,7 @@ async def keep_backups(context: Context, step: Step) -> StepResult:
     return done(f"Suspended BackupSchedules: {len(schedules)}. Pinned Backups: {len(backups)}.")
 
 
-async def save_evidence(context: Context, step: Step) -> StepResult:
+async def save_evidence(context: Context, step: RecoveryStep) -> StepResult:
     directory = context.evidence_directory / f"{step.subject}-evidence-{datetime.now(UTC):%Y%m%d-%H%M%S}"
     cluster = await get_cluster(context.kube, context.namespace, step.subject)
     pods = await context.kube.list("Pod", context.namespace, names.selector(step.subject))
@@ -99,7 +99,7 @@ async def _retain_volumes(context: Context, cluster: str) -> list[str]:
     return problems
 
 
-async def hibernate(context: Context, step: Step) -> StepResult:
+async def hibernate(context: Context, step: RecoveryStep) -> StepResult:
     await context.patch_cluster(step.subject, {"spec": {"hibernate": True}})
     async for cluster in context.poll_cluster(step.subject, f"{step.subject} to stop"):
         if is_true(cluster, "Hibernated"):

@@ -14,7 +14,7 @@ from matriarch.cli.terminal import note, printable
 from matriarch.common.errors import MatriarchError
 from matriarch.decide.ha import lease_codec
 from matriarch.decide.recover.outcome import StepResult, seconds_between
-from matriarch.decide.recover.steps import Step
+from matriarch.decide.recover.steps import RecoveryStep
 from matriarch.kube.client import Object
 from matriarch.resources.names import BACKUP_OF_LABEL, SWITCHOVER, TAKEOVER, selector
 
@@ -23,7 +23,7 @@ _TAKEOVER_PAUSE = 5.0  # seconds
 _QUERY_TIMEOUT = 20.0  # seconds
 
 
-async def switch_over(context: Context, step: Step) -> StepResult:
+async def switch_over(context: Context, step: RecoveryStep) -> StepResult:
     if await context.wait_for_primary(context.cluster) != step.subject:
         return done()
     target = best_replica(await get_cluster(context.kube, context.namespace, context.cluster))
@@ -35,7 +35,7 @@ async def switch_over(context: Context, step: Step) -> StepResult:
     return done(f"{target} is the primary.")
 
 
-async def force_promotion(context: Context, step: Step) -> StepResult:
+async def force_promotion(context: Context, step: RecoveryStep) -> StepResult:
     """The request names the epoch of the diagnosis, so it is refused if the cluster has had a primary since."""
     for _ in range(_TAKEOVER_ATTEMPTS):
         requested = datetime.now(UTC)
@@ -65,12 +65,12 @@ async def promoted(context: Context, primary: str, requested: datetime) -> StepR
     )
 
 
-async def await_primary(context: Context, step: Step) -> StepResult:
+async def await_primary(context: Context, step: RecoveryStep) -> StepResult:
     await context.wait_for_primary(step.subject)
     return done()
 
 
-async def reclone(context: Context, step: Step) -> StepResult:
+async def reclone(context: Context, step: RecoveryStep) -> StepResult:
     """Delete only the volume that was diagnosed, and only while another instance is the running primary."""
     kube = context.kube
     namespace = context.namespace
@@ -119,7 +119,7 @@ async def _running_primary(context: Context, cluster: Object) -> str:
     return holder.instance if holder is not None and holder.instance in primaries else ""
 
 
-async def await_ready(context: Context, step: Step) -> StepResult:
+async def await_ready(context: Context, step: RecoveryStep) -> StepResult:
     async for cluster in context.poll_cluster(step.subject, f"all instances of {step.subject}"):
         # The status can still describe a Pod that was just replaced.
         pods = await context.kube.list("Pod", context.namespace, selector(step.subject))

@@ -15,7 +15,7 @@ from matriarch.cli.recover.context import MANAGER, POLL_SECONDS, Context, done
 from matriarch.cli.recover.diagnose import BEFORE_ISOLATION, REJECT_CLIENTS, client_access
 from matriarch.common.errors import MatriarchError, Unavailable
 from matriarch.decide.recover.outcome import StepResult
-from matriarch.decide.recover.steps import Step
+from matriarch.decide.recover.steps import RecoveryStep
 from matriarch.kube.client import Object
 from matriarch.kube.errors import Forbidden
 from matriarch.resources import names
@@ -61,7 +61,7 @@ def isolation_policy(cluster: Object) -> Object:
     }
 
 
-async def isolate(context: Context, step: Step) -> StepResult:
+async def isolate(context: Context, step: RecoveryStep) -> StepResult:
     cluster = await get_cluster(context.kube, context.namespace, step.subject)
     await context.patch_cluster(
         step.subject,
@@ -106,7 +106,7 @@ async def end_client_sessions(session: Connection) -> None:
     await session.execute(_END_SESSIONS)
 
 
-async def admit_clients(context: Context, step: Step) -> StepResult:
+async def admit_clients(context: Context, step: RecoveryStep) -> StepResult:
     await context.patch_cluster(step.subject, {"spec": dict(step.details)})
     async for cluster in context.poll_cluster(step.subject, f"{step.subject} to admit clients"):
         if is_true(cluster, "Ready"):  # includes that every instance has applied the configuration

@@ -9,7 +9,7 @@ from typing import Any
 
 from matriarch.common.errors import Refused
 from matriarch.decide.recover.outcome import StepResult
-from matriarch.decide.recover.steps import Action, Plan, Step
+from matriarch.decide.recover.steps import Action, Plan, RecoveryStep
 from matriarch.kube.client import Kube, Object
 
 _KEY = "journal.json"
@@ -69,7 +69,9 @@ async def write_journal(kube: Kube, namespace: str, journal: Journal) -> None:
 def _decode(document: Object, resource_version: str) -> Journal:
     plan = document["plan"]
     plan |= {key: tuple(plan[key]) for key in ("findings", "warnings", "follow_up")}
-    plan["steps"] = tuple(Step(Action(step["action"]), step["subject"], step["details"]) for step in plan["steps"])
+    plan["steps"] = tuple(
+        RecoveryStep(Action(step["action"]), step["subject"], step["details"]) for step in plan["steps"]
+    )
     plan["since"] = datetime.fromisoformat(plan["since"])
     results = [
         StepResult(

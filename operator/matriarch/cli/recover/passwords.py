@@ -17,7 +17,7 @@ from matriarch.cli.recover.isolation import end_client_sessions
 from matriarch.common import pki
 from matriarch.common.errors import Refused
 from matriarch.decide.recover.outcome import StepResult
-from matriarch.decide.recover.steps import Step
+from matriarch.decide.recover.steps import RecoveryStep
 from matriarch.kube.client import Object
 from matriarch.kube.errors import Forbidden, NotFound
 from matriarch.postgres.scram import verifier
@@ -31,7 +31,7 @@ _ROLES = "SELECT rolname FROM pg_authid WHERE rolpassword IS NOT NULL AND rolnam
 _SUPERUSERS = "SELECT rolname FROM pg_roles WHERE rolsuper AND rolname <> 'postgres' ORDER BY 1"
 
 
-async def replace_passwords(context: Context, step: Step) -> StepResult:
+async def replace_passwords(context: Context, step: RecoveryStep) -> StepResult:
     kube = context.kube
     namespace = context.namespace
     name = step.subject

@@ -10,7 +10,7 @@ from matriarch.cli.recover.context import Context, StepFailed, done
 from matriarch.cli.terminal import note, printable
 from matriarch.common.errors import Unavailable
 from matriarch.decide.recover.outcome import StepResult, restore_loss
-from matriarch.decide.recover.steps import Step
+from matriarch.decide.recover.steps import RecoveryStep
 from matriarch.insights.postgresql.relation_check import check_relations
 from matriarch.kube.client import Object
 from matriarch.sql.sessions import Connection
@@ -19,12 +19,12 @@ _PROGRESS_SECONDS = 10.0
 _DATABASES = "SELECT datname FROM pg_database WHERE datallowconn AND datconnlimit <> -2 AND datname <> 'template1'"
 
 
-def restore_manifest(namespace: str, step: Step) -> Object:
+def restore_manifest(namespace: str, step: RecoveryStep) -> Object:
     metadata = {"name": step.details["name"], "namespace": namespace}
     return {"apiVersion": API, "kind": "Restore", "metadata": metadata, "spec": step.details["spec"]}
 
 
-async def restore(context: Context, step: Step) -> StepResult:
+async def restore(context: Context, step: RecoveryStep) -> StepResult:
     kube = context.kube
     name = step.details["name"]
     found = await kube.get("Restore", context.namespace, name)
@@ -35,7 +35,7 @@ async def restore(context: Context, step: Step) -> StepResult:
     return done(f"Restore {name}: {condition(found, 'Complete').get('message')}", loss_seconds=restore_loss(found))
 
 
-async def verify(context: Context, step: Step) -> StepResult:
+async def verify(context: Context, step: RecoveryStep) -> StepResult:
     primary = await context.wait_for_primary(step.subject)
     async with superuser_session(context.kube, context.namespace, primary) as session:
         databases = [name for (name,) in await session.fetch(_DATABASES)]

@@ -16,12 +16,12 @@ from matriarch.cli.recover.journal import Journal, read_journal, write_journal
 from matriarch.cli.terminal import ago, confirm, note, printable, show, show_json, show_result
 from matriarch.common.errors import MatriarchError, Refused
 from matriarch.decide.recover.outcome import StepResult
-from matriarch.decide.recover.steps import Action, Plan, Step
+from matriarch.decide.recover.steps import Action, Plan, RecoveryStep
 
 T = TypeVar("T")
 Planner = Callable[[PodClient, str], Awaitable[Plan]]
 
-HANDLERS: Mapping[Action, Callable[[Context, Step], Awaitable[StepResult]]] = {
+HANDLERS: Mapping[Action, Callable[[Context, RecoveryStep], Awaitable[StepResult]]] = {
     Action.KEEP_BACKUPS: evidence.keep_backups,
     Action.SAVE_EVIDENCE: evidence.save_evidence,
     Action.ISOLATE: isolation.isolate,
@@ -132,6 +132,6 @@ async def run_steps(context: Context, journal: Journal) -> None:
         await write_journal(context.kube, context.namespace, journal)
 
 
-async def _validate_restore(context: Context, step: Step) -> None:
+async def _validate_restore(context: Context, step: RecoveryStep) -> None:
     if await context.kube.get("Restore", context.namespace, step.details["name"]) is None:
         await context.kube.create(restore.restore_manifest(context.namespace, step), dry_run=True, strict=True)

@@ -16,7 +16,7 @@ from matriarch.common import pki
 from matriarch.common.errors import MatriarchError
 from matriarch.decide.recover.diagnosis import SiteAddress
 from matriarch.decide.recover.outcome import StepResult
-from matriarch.decide.recover.steps import Step
+from matriarch.decide.recover.steps import RecoveryStep
 from matriarch.decide.role.rotation import acting_role
 from matriarch.decide.site.external_dns import hostname_patch
 from matriarch.decide.site.plan import external_name
@@ -27,7 +27,7 @@ _DEMOTE = {"spec": {"replica": {"enabled": True, "promotionToken": None, "promot
 
 
 @asynccontextmanager
-async def _first_site(context: Context, step: Step) -> AsyncIterator[Context]:
+async def _first_site(context: Context, step: RecoveryStep) -> AsyncIterator[Context]:
     address = SiteAddress(**step.details["peer"])
     there = replace(context, namespace=address.namespace, cluster=address.name)
     if address.context is None:
@@ -41,7 +41,7 @@ async def _read(site: Context) -> Object:
     return await get_cluster(site.kube, site.namespace, site.cluster)
 
 
-async def share_password(context: Context, step: Step) -> StepResult:
+async def share_password(context: Context, step: RecoveryStep) -> StepResult:
     """A promoted cluster sets the password of its own Secret, which would lock out the existing clients."""
     kube = context.kube
     namespace = context.namespace
@@ -62,7 +62,7 @@ async def share_password(context: Context, step: Step) -> StepResult:
     return done()
 
 
-async def demote_site(context: Context, step: Step) -> StepResult:
+async def demote_site(context: Context, step: RecoveryStep) -> StepResult:
     async with _first_site(context, step) as first:
         await first.patch_cluster(first.cluster, _DEMOTE)
         async for cluster in first.poll_cluster(first.cluster, f"the demotion of {first.cluster}"):
@@ -75,7 +75,7 @@ async def demote_site(context: Context, step: Step) -> StepResult:
     return done()
 
 
-async def promote_with_token(context: Context, step: Step) -> StepResult:
+async def promote_with_token(context: Context, step: RecoveryStep) -> StepResult:
     if (await _read(context))["spec"]["replica"]["enabled"]:
         async with _first_site(context, step) as first:
             token = (await _read(first))["status"].get("demotionToken")
@@ -86,7 +86,7 @@ async def promote_with_token(context: Context, step: Step) -> StepResult:
     return done(f"{await _wait_for_promotion(context)} is the primary, and has every write of the first site.")
 
 
-async def fence_site(context: Context, step: Step) -> StepResult:
+async def fence_site(context: Context, step: RecoveryStep) -> StepResult:
     async with _first_site(context, step) as first:
         if is_true(await _read(first), "Available"):
             raise StepFailed(f"{first.cluster} is back, so nothing was changed.", reason="SourceAlive")
@@ -94,7 +94,7 @@ async def fence_site(context: Context, step: Step) -> StepResult:
     return done()
 
 
-async def promote_site(context: Context, step: Step) -> StepResult:
+async def promote_site(context: Context, step: RecoveryStep) -> StepResult:
     cluster = await _read(context)
     if cluster["spec"]["replica"]["enabled"] and (cluster["status"].get("replica") or {}).get("streaming"):
         raise StepFailed(f"The source of {step.subject} is back, so nothing was promoted.", reason="SourceAlive")
@@ -118,7 +118,7 @@ def _refusal(cluster: Object, reason: str) -> str:
     return str(stalled["message"]) if (stalled.get("status"), stalled.get("reason")) == ("True", reason) else ""
 
 
-async def route_clients(context: Context, step: Step) -> StepResult:
+async def route_clients(context: Context, step: RecoveryStep) -> StepResult:
     """Publish the names here, and withdraw or redirect them at the first site if it responds."""
     service = step.details["service"]
     dns_name = step.details["dnsName"]
@@ -136,7 +136,7 @@ async def route_clients(context: Context, step: Step) -> StepResult:
     return done(f"Stable names of {context.cluster}: {', '.join(filter(None, (service, dns_name)))}.", *notes)
 
 
-async def _publish(site: Context, step: Step, primary_host: str, dns_name: str | None) -> list[str]:
+async def _publish(site: Context, step: RecoveryStep, primary_host: str, dns_name: str | None) -> list[str]:
     """Point one site's Service at `primary_host`, and set or remove its DNS name. Return what remains to be done."""
     kube = site.kube
     namespace = site.namespace
@@ -164,7 +164,7 @@ def _annotations(obj: Object | None) -> dict[str, str]:
     return (obj["metadata"].get("annotations") or {}) if obj else {}
 
 
-async def await_following(context: Context, step: Step) -> StepResult:
+async def await_following(context: Context, step: RecoveryStep) -> StepResult:
     async with _first_site(context, step) as first:
         async for cluster in first.poll_cluster(first.cluster, f"{first.cluster} to follow"):
             if is_true(cluster, "FollowsSource"):

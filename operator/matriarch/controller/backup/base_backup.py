@@ -22,7 +22,7 @@ from matriarch.decide.backup.base_backup import Attempt, next_attempt
 from matriarch.decide.backup.outcome import is_good_backup
 from matriarch.decide.jobs import Phase
 from matriarch.decide.objects import annotations_of, parse_time, status_of, status_time
-from matriarch.decide.restore.facts import Step, StepState
+from matriarch.decide.restore.facts import RestoreStep, StepState
 from matriarch.kube.client import Object
 from matriarch.resources.backup import RESTORE, backup_resource
 from matriarch.resources.members import PARENT_LABEL, members
@@ -163,11 +163,11 @@ def _replacement(context: BackupContext) -> _Replacement | None:
         for restore in context.restores
         if is_finished(restore)
         and restore["status"].get("targetUid") == cluster.metadata.uid
-        and _steps(restore).get(Step.RESTORE) == StepState.DONE
+        and _steps(restore).get(RestoreStep.RESTORE) == StepState.DONE
         and (restore["spec"].get("inPlace") or is_scheduled)
     ]
     if (last := max(restores, key=creation_order, default=None)) is not None:
-        if _steps(last).keys() & {Step.PREPARE, Step.STOP}:
+        if _steps(last).keys() & {RestoreStep.PREPARE, RestoreStep.STOP}:
             return _Replacement("physical")
         return _Replacement(
             "logical", parse_time(last["status"].get("finishedAt")) if last["spec"].get("inPlace") else None

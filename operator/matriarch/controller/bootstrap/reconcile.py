@@ -41,7 +41,7 @@ from matriarch.decide.database.libraries import PRELOADED_FOR, PRELOADED_FOR_UNK
 from matriarch.decide.jobs import Phase
 from matriarch.decide.objects import child_metadata
 from matriarch.decide.restore import later_writes
-from matriarch.decide.restore.facts import Step
+from matriarch.decide.restore.facts import RestoreStep
 from matriarch.decide.restore.predecessor import BootstrapRequest, Choice, choose
 from matriarch.decide.verdict import Readiness, Verdict
 from matriarch.kube.client import Object
@@ -192,7 +192,7 @@ async def _await_check(view: ClusterView, restore: Restore, status: BootstrapSta
     if (error := restore.status.error) is not None:
         message = f"Restore {name} failed: {error.message} To try again, run `kubectl delete restore {name}`."
         return Verdict.stalled("RestoreFailed", message)
-    if restore.status.step == Step.CREATE:
+    if restore.status.step == RestoreStep.CREATE:
         known = restore.status.checked.preloaded_for if restore.status.checked else None
         notes = {PRELOADED_FOR: known or PRELOADED_FOR_UNKNOWN}
         await env.kube.patch("DatabaseCluster", namespace, view.blueprint.name, {"metadata": {"annotations": notes}})

@@ -41,7 +41,7 @@ from matriarch.decide.cluster.facts import Ref
 from matriarch.decide.cluster.plan import decide
 from matriarch.decide.cluster.volume_growth import not_grown
 from matriarch.decide.maintenance.window import closed_until
-from matriarch.decide.major_upgrade.facts import Phase, Step
+from matriarch.decide.major_upgrade.facts import Phase, UpgradeStep
 from matriarch.decide.verdict import Readiness, Verdict
 from matriarch.kube.client import Object
 from matriarch.kube.errors import ApiError, Conflict, WebhookUnavailable
@@ -107,7 +107,7 @@ def _may_stop_instances(view: ClusterView, plan: Plan) -> bool:
     return (
         planned_steps.has_planned_step(view.facts, plan.actions)
         or (hibernation.is_stopping(plan.memory) and not hibernation.is_stopping(view.facts.memory))
-        or (major is not None and major.phase == Phase.RUNNING and major.step in (Step.WAIT, Step.STOP))
+        or (major is not None and major.phase == Phase.RUNNING and major.step in (UpgradeStep.WAIT, UpgradeStep.STOP))
     )
 
 

@@ -33,7 +33,7 @@ from matriarch.controller.topology.view import read_view
 from matriarch.decide.database.libraries import PRELOADED_FOR
 from matriarch.decide.jobs import Phase
 from matriarch.decide.objects import child_metadata, is_owned_by, status_of
-from matriarch.decide.restore.facts import Step
+from matriarch.decide.restore.facts import RestoreStep
 from matriarch.decide.topology.members import wanted_members
 from matriarch.decide.verdict import Readiness, Verdict
 from matriarch.decide.waits import WaitState, await_job
@@ -141,7 +141,7 @@ async def _create_cluster(run: _Conversion) -> Verdict:
         raise Refused(f"{not_ordinary} Remove overrides.replication.", reason="UnsupportedByMode")
     await create_if_absent(env, manifest)
     child, progress = await _follow_member_restore(run)
-    if child.status.step == Step.CREATE:
+    if child.status.step == RestoreStep.CREATE:
         source = await source_of(child, env)
         checked = child.status.checked or CheckedBackup()
         ordinary = new_cluster_manifest(child, source.cluster, checked, physical=bool(begun_physical(child)))

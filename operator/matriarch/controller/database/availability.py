@@ -7,7 +7,7 @@ from matriarch.api.cluster.topology import MODES
 from matriarch.api.database import Database
 from matriarch.controller.backup.context import is_finished
 from matriarch.controller.env import Env
-from matriarch.decide.restore.facts import Step, StepState
+from matriarch.decide.restore.facts import RestoreStep, StepState
 from matriarch.decide.restore.live import is_live
 from matriarch.decide.verdict import Readiness, Verdict
 from matriarch.kube.client import Object
@@ -61,4 +61,8 @@ def is_changing_data(restore: Object) -> bool:
         return False
     steps = (restore.get("status") or {}).get("steps") or ()
     started = {step["name"] for step in steps if step["state"] != StepState.PENDING}
-    return not restore["spec"].get("inPlace") or not started <= {Step.CHECK, Step.VERIFY, Step.STOP_APPLICATION}
+    return not restore["spec"].get("inPlace") or not started <= {
+        RestoreStep.CHECK,
+        RestoreStep.VERIFY,
+        RestoreStep.STOP_APPLICATION,
+    }

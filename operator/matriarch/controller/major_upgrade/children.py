@@ -14,7 +14,7 @@ from matriarch.controller.cluster.view import ClusterView
 from matriarch.controller.env import Env
 from matriarch.controller.jobs.template import job_template
 from matriarch.controller.schedule.drill_job import temporary_copy
-from matriarch.decide.major_upgrade.facts import Step, Upgrade
+from matriarch.decide.major_upgrade.facts import Upgrade, UpgradeStep
 from matriarch.jobs.drill_spec import DrillTask
 from matriarch.jobs.upgrade_spec import UpgradeTask
 from matriarch.kube.client import Object
@@ -27,15 +27,15 @@ from matriarch.resources.jobs.job import DEADLINE, MEMBER_PATH, job
 LEAST_DEADLINE = 1800
 """Seconds after which an upgrade returns to the old version, unless four times its rehearsal is longer."""
 _SUFFIXES = {
-    Step.CHECK: "check",
-    Step.BACK_UP: "before",
-    Step.REHEARSE: "try",
-    Step.UPGRADE: "run",
-    Step.BACK_UP_AGAIN: "after",
+    UpgradeStep.CHECK: "check",
+    UpgradeStep.BACK_UP: "before",
+    UpgradeStep.REHEARSE: "try",
+    UpgradeStep.UPGRADE: "run",
+    UpgradeStep.BACK_UP_AGAIN: "after",
 }
 
 
-def child_name(cluster: str, upgrade: Upgrade, step: Step) -> str:
+def child_name(cluster: str, upgrade: Upgrade, step: UpgradeStep) -> str:
     """Return a name such as `orders-upgrade-1a2b3c-before`. It fits in 63 characters."""
     return f"{cluster}-{upgrade.id}-{_SUFFIXES[step]}"
 
@@ -62,20 +62,20 @@ async def step_job(view: ClusterView, upgrade: Upgrade, env: Env) -> Object:
         target=int(upgrade.to_version),
         volume=MEMBER_PATH,
     )
-    if upgrade.step is Step.CHECK:
+    if upgrade.step is UpgradeStep.CHECK:
         # This Job runs on the primary's node, so the image is there before the database stops.
         server = ServerSpec(hosts=(names.write_host(b.name, b.namespace),))
         task = replace(task, action="check")
         template = job_template(env, context, None, task, name=name, owner=view.resource, server=server)
         return job(replace(template, image=image, account=None, member=primary, deadline=LEAST_DEADLINE))
-    if upgrade.step is Step.UPGRADE:
+    if upgrade.step is UpgradeStep.UPGRADE:
         template = job_template(env, context, None, task, name=name, owner=view.resource)
         limits = (b.cluster.spec.resources.limits if b.cluster.spec.resources else None) or {}
         memory = max(template.memory, str(limits.get("memory", template.memory)), key=quantity)
         deadline = max(LEAST_DEADLINE, 4 * (upgrade.rehearsal_seconds or 0))
         return job(replace(template, image=image, account=None, fills=primary, memory=memory, deadline=deadline))
 
-    before = child_name(b.name, upgrade, Step.BACK_UP)
+    before = child_name(b.name, upgrade, UpgradeStep.BACK_UP)
     backup = next((Backup.model_validate(o) for o in context.backups if o["metadata"]["name"] == before), None)
     location = store.location_of(backup) if backup is not None else None
     if backup is None or location is None:

@@ -24,9 +24,9 @@ from matriarch.decide.major_upgrade.facts import (
     JOB_STEPS,
     RETRY_ANNOTATION,
     Phase,
-    Step,
     Upgrade,
     UpgradeFacts,
+    UpgradeStep,
 )
 from matriarch.decide.operations.holder import UPGRADE, Operation, find_holder
 from matriarch.decide.verdict import Readiness, Verdict
@@ -75,7 +75,7 @@ async def gather(view: ClusterView, spec_version: str, verdict: Verdict, env: En
     elif step in BACKUP_STEPS:
         name = child_name(b.name, upgrade, step)
         facts = replace(facts, backup=backup_outcome(name, await env.kube.get("Backup", b.namespace, name)))
-    elif step in (Step.WAIT, Step.STOP):
+    elif step in (UpgradeStep.WAIT, UpgradeStep.STOP):
         busy = cluster.closed_for or str(find_holder(Operation(UPGRADE, b.name, view.now), cluster.operations) or "")
         facts = replace(
             facts, busy=busy, window_opens=await restarts_held_until(env.kube, b.namespace, b.name, view.now)
@@ -100,7 +100,7 @@ def _refusal(view: ClusterView, version: str, env: Env) -> str:
     return " ".join(f"On PostgreSQL {version}, {finding.message.rstrip('.')}." for finding in invalid)
 
 
-async def _awaited_import(view: ClusterView, version: str, step: Step | None, env: Env) -> str:
+async def _awaited_import(view: ClusterView, version: str, step: UpgradeStep | None, env: Env) -> str:
     """pg_upgrade would lose an Import's slot. An upgrade that has started goes first."""
     b = view.blueprint
     if step is not None or int(version) <= int(b.defaults.version):

@@ -13,7 +13,7 @@ from matriarch.controller.major_upgrade.gather import gather, to_status
 from matriarch.controller.writes import apply_status
 from matriarch.decide.cluster.actions import Plan
 from matriarch.decide.ha import lease_changes
-from matriarch.decide.major_upgrade.facts import STOPPED_STEPS, UPGRADED, Action, Phase, Step, Upgrade
+from matriarch.decide.major_upgrade.facts import STOPPED_STEPS, UPGRADED, Action, Phase, Upgrade, UpgradeStep
 from matriarch.decide.major_upgrade.plan import fail_upgrade, plan_upgrade
 from matriarch.kube.client import Object
 from matriarch.postgres.version import VERSIONS
@@ -55,7 +55,7 @@ async def advance_upgrade(resource: Object, view: ClusterView, plan: Plan, env: 
     if moved_on or decision.action in (Action.HOLD, Action.COMMIT):
         plan = replace(plan, requeue=0.05)
     elif upgrade is not None and upgrade.phase is Phase.RUNNING and facts.window_opens is None:
-        down = upgrade.step in STOPPED_STEPS or (upgrade.step is Step.START and not facts.primary_runs)
+        down = upgrade.step in STOPPED_STEPS or (upgrade.step is UpgradeStep.START and not facts.primary_runs)
         plan = replace(plan, requeue=POLL_WHILE_DOWN if down else POLL)
     return replace(plan, verdict=decision.verdict)
 
@@ -93,5 +93,5 @@ async def _record(resource: Object, before: Upgrade | None, after: Upgrade | Non
     return resource
 
 
-def _position(upgrade: Upgrade | None) -> tuple[str, Phase, Step] | None:
+def _position(upgrade: Upgrade | None) -> tuple[str, Phase, UpgradeStep] | None:
     return (upgrade.id, upgrade.phase, upgrade.step) if upgrade is not None else None

@@ -14,7 +14,7 @@ from matriarch.controller.env import Env
 from matriarch.controller.jobs.template import job_template, memory_limit
 from matriarch.controller.migration.gather import child_name
 from matriarch.controller.schedule.drill_job import temporary_copy
-from matriarch.decide.migration.facts import Run, Step
+from matriarch.decide.migration.facts import MigrationStep, Run
 from matriarch.decide.objects import child_metadata
 from matriarch.jobs.migration_spec import MigrateTask, MigrationOptions, RehearseTask
 from matriarch.jobs.topology_spec import Topology
@@ -41,16 +41,16 @@ def step_job(
     assert cluster.cluster is not None
     is_sqlite = cluster.cluster.spec.engine == "sqlite"
     extras = MigrationJobTemplate(spec=migration.spec, tool_memory=memory_limit("1Gi", cluster.cluster.spec.backup))
-    if run.step is Step.REHEARSE:
+    if run.step is MigrationStep.REHEARSE:
         extras = replace(extras, database_volume="drill" if is_sqlite else None)
         return migration_job(_rehearsal_job(env, found, migration, run, cluster), extras)
-    action: Literal["check", "deploy"] = "deploy" if run.step is Step.DEPLOY else "check"
+    action: Literal["check", "deploy"] = "deploy" if run.step is MigrationStep.DEPLOY else "check"
     history = migration.status.history
     task = MigrateTask(
         action=action,
         options=_options(migration, pinned=action == "deploy"),
         sqlite_path=sqlite.DATABASE_PATH if is_sqlite else None,
-        resolve=run.resolve if run.step is Step.CHECK else None,
+        resolve=run.resolve if run.step is MigrationStep.CHECK else None,
         applied_before=history.applied_count if history is not None and action == "deploy" else None,
         topology=topology,
     )
@@ -82,7 +82,9 @@ def _rehearsal_job(env: Env, found: Object, migration: Migration, run: Run, clus
     )
     settings = migration.spec.rehearsal or RehearsalSettings()
     drill = temporary_copy(backup, settings.storage, settings.resources, DEADLINE)
-    template = job_template(env, cluster, location, task, name=child_name(migration, run, Step.REHEARSE), owner=found)
+    template = job_template(
+        env, cluster, location, task, name=child_name(migration, run, MigrationStep.REHEARSE), owner=found
+    )
     return drill_job(template, drill)
 
 

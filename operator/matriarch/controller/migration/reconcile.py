@@ -19,7 +19,7 @@ from matriarch.controller.reconcile import reconciles
 from matriarch.controller.restore import application
 from matriarch.controller.writes import apply_status, record_verdict
 from matriarch.decide.migration.advice import RESOLVE
-from matriarch.decide.migration.facts import Action, MigrationFacts, MigrationPlan, Step
+from matriarch.decide.migration.facts import Action, MigrationFacts, MigrationPlan, MigrationStep
 from matriarch.decide.migration.plan import plan_migration
 from matriarch.decide.objects import status_of
 from matriarch.decide.verdict import Readiness
@@ -44,10 +44,10 @@ async def reconcile_migration(key: Key, env: Env) -> float | None:
     gathered = await gather(migration, env)
     busy = await topology.hold_operation(migration, gathered.facts.run, gathered.cluster, env)
     run = gathered.facts.run
-    if run is not None and run.step is Step.REHEARSE:
+    if run is not None and run.step is MigrationStep.REHEARSE:
         file = status_of(gathered.cluster.backup_named(gathered.facts.backup.name)).get("backupName")
         await record_attempt(env, key.namespace, file, gathered.job.report, "A rehearsal")
-    may_wait = run is not None and run.step in (Step.CHECK, Step.DEPLOY) and not gathered.job.active
+    may_wait = run is not None and run.step in (MigrationStep.CHECK, MigrationStep.DEPLOY) and not gathered.job.active
     async with admission(env, key.namespace, migration.spec.cluster, needed=may_wait) as operations:
         gathered = replace(gathered, facts=replace(gathered.facts, other_operation=busy, operations=operations))
         plan = plan_migration(gathered.facts)
@@ -94,7 +94,7 @@ async def _act(env: Env, found: Object, migration: Migration, gathered: Gathered
 async def _record(env: Env, found: Object, gathered: Gathered, plan: MigrationPlan) -> Object:
     """Write the status, the metrics and an Event for the plan, and return the updated Migration."""
     run = gathered.facts.run
-    if run is not None and run.step is Step.DEPLOY and _position(gathered.facts) != _position(plan):
+    if run is not None and run.step is MigrationStep.DEPLOY and _position(gathered.facts) != _position(plan):
         # This comes first, because the status lets the cluster's next Migration create the same login.
         await revoke_tool_login(env, Migration.model_validate(found), run, gathered.cluster)
     metadata = found["metadata"]

@@ -13,7 +13,7 @@ from matriarch.api.migration import MigrationRun
 from matriarch.common.jsonclass import encode
 from matriarch.decide.conditions import Condition, common_status, readiness_conditions
 from matriarch.decide.jobs import Phase
-from matriarch.decide.migration.facts import MigrationFacts, MigrationPlan, Run, Step
+from matriarch.decide.migration.facts import MigrationFacts, MigrationPlan, MigrationStep, Run
 from matriarch.decide.objects import rfc3339, status_of
 from matriarch.decide.verdict import Readiness
 from matriarch.jobs.migration_spec import MigrationResult
@@ -78,14 +78,14 @@ def _step_results(facts: MigrationFacts, run: Run, report: MigrationResult | Non
     if report is None:
         return fields
     reported = _camel_case(encode(report))
-    if run.step is Step.REHEARSE:
+    if run.step is MigrationStep.REHEARSE:
         return {**fields, "rehearsal": reported.get("timings"), "verifiedLossless": reported.get("verifiedLossless")}
     fields |= {key: reported.get(key) for key in ("history", "invalidIndexes")}
-    if run.step is Step.CHECK:
+    if run.step is MigrationStep.CHECK:
         fields |= {key: reported.get(key) for key in ("sourceDigest", "findings")}
         if run.resolve is not None:
             fields["resolved"] = run.resolve
-    if run.step is Step.DEPLOY:
+    if run.step is MigrationStep.DEPLOY:
         fields["deployed"] = reported.get("timings")
     return fields
 

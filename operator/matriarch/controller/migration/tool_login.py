@@ -20,7 +20,7 @@ from matriarch.controller.backup.context import BackupContext
 from matriarch.controller.env import Env
 from matriarch.controller.jobs.lifecycle import create_if_absent
 from matriarch.controller.migration.gather import child_name
-from matriarch.decide.migration.facts import Run, Step
+from matriarch.decide.migration.facts import MigrationStep, Run
 from matriarch.decide.objects import child_metadata
 from matriarch.postgres.temporary_login import TOOL_LOGIN, create_tool_login, drop_login
 from matriarch.resources import names
@@ -35,12 +35,12 @@ _HAS_FORCED_TABLES = "SELECT EXISTS (SELECT FROM pg_class WHERE relrowsecurity A
 
 async def grant_tool_login(env: Env, migration: Migration, run: Run, cluster: BackupContext) -> ToolLogin | None:
     """Create the login and its Secret if the step needs them. Without them, the Job refuses tables with policies."""
-    if run.step is not Step.DEPLOY or migration.spec.tool != "command" or cluster.is_sqlite:
+    if run.step is not MigrationStep.DEPLOY or migration.spec.tool != "command" or cluster.is_sqlite:
         return None
     application = await env.kube.get("Secret", cluster.namespace, names.app_secret(cluster.name))
     if application is None or cluster.cluster_object is None or cluster.defaults is None:
         return None
-    name = child_name(migration, run, Step.DEPLOY)
+    name = child_name(migration, run, MigrationStep.DEPLOY)
     login = Login(user=TOOL_LOGIN, password=pki.new_password(), database=cluster.defaults.database)
     statements = create_tool_login(
         login.password,
@@ -70,7 +70,7 @@ async def grant_tool_login(env: Env, migration: Migration, run: Run, cluster: Ba
 
 async def revoke_tool_login(env: Env, migration: Migration, run: Run, cluster: BackupContext) -> None:
     """Drop the login and its Secret. A login that cannot be dropped expires, and the next deploy replaces it."""
-    name = child_name(migration, run, Step.DEPLOY)
+    name = child_name(migration, run, MigrationStep.DEPLOY)
     if await env.kube.get("Secret", cluster.namespace, name) is None:
         return
     if cluster.cluster_object is not None and cluster.defaults is not None:

@@ -10,7 +10,7 @@ from matriarch.controller.backup.context import BackupContext
 from matriarch.controller.env import Env
 from matriarch.controller.topology import journal
 from matriarch.controller.topology.access import read_members
-from matriarch.decide.migration.facts import Run, Step
+from matriarch.decide.migration.facts import MigrationStep, Run
 from matriarch.decide.verdict import Verdict
 from matriarch.jobs.topology_spec import Topology
 from matriarch.topology.engine import Operation
@@ -59,7 +59,7 @@ async def hold_operation(migration: Migration, run: Run | None, cluster: BackupC
     own = Operation("migrate", f"Migration/{migration.metadata.name}")
     if found is None:
         return None
-    if run is not None and run.step is Step.DEPLOY:
+    if run is not None and run.step is MigrationStep.DEPLOY:
         await found.begin(own)
         return found.operation.type if found.operation is not None and found.operation != own else None
     if found.operation == own:

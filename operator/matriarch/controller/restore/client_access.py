@@ -22,7 +22,7 @@ from matriarch.controller.restore import application
 from matriarch.decide.cluster import hibernation
 from matriarch.decide.objects import annotations_of, has_ended, status_of
 from matriarch.decide.restore.application import refuses_clients
-from matriarch.decide.restore.facts import Step, StepState
+from matriarch.decide.restore.facts import RestoreStep, StepState
 from matriarch.kube.client import Object
 from matriarch.resources import names
 from matriarch.resources.config import KEY
@@ -84,7 +84,9 @@ async def _wanted(namespace: str, cluster: str, env: Env) -> tuple[str, str]:
         if not here or is_finished(found) or metadata.get("deletionTimestamp"):
             continue
         steps = {s.get("name"): s.get("state") for s in status_of(found).get("steps") or ()}
-        known = {Step(n): StepState(s) for n, s in steps.items() if n in set(Step) and s in set(StepState)}
+        known = {
+            RestoreStep(n): StepState(s) for n, s in steps.items() if n in set(RestoreStep) and s in set(StepState)
+        }
         if refuses_clients(known):
             return str(metadata["uid"]), f"Restore {metadata['name']}"
     return "", ""

@@ -28,7 +28,7 @@ from matriarch.decide.restore.facts import (
     STEPS,
     Mode,
     RestoreFacts,
-    Step,
+    RestoreStep,
     StepJob,
     StepState,
     TargetFacts,
@@ -39,19 +39,19 @@ from matriarch.kube.errors import Forbidden
 from matriarch.resources import names
 
 
-def steps_of(restore: Restore, mode: Mode) -> Mapping[Step, StepState]:
+def steps_of(restore: Restore, mode: Mode) -> Mapping[RestoreStep, StepState]:
     """Return the state of each step from the Restore's status.
 
     A Restore that began under an earlier operator version continues with that version's steps. Steps that were added
     since count as done.
     """
-    known = {Step(s.name): StepState(s.state) for s in restore.status.steps}
-    if known.get(Step.CHECK) is StepState.DONE:
+    known = {RestoreStep(s.name): StepState(s.state) for s in restore.status.steps}
+    if known.get(RestoreStep.CHECK) is StepState.DONE:
         return {**{s: StepState.DONE for s in STEPS[mode] if s not in known}, **known}
     return known
 
 
-def current_step(restore: Restore, mode: Mode) -> Step | None:
+def current_step(restore: Restore, mode: Mode) -> RestoreStep | None:
     known = steps_of(restore, mode)
     return next((s for s in STEPS[mode] if known.get(s) is not StepState.DONE), None)
 
@@ -69,7 +69,7 @@ async def facts(
     status = restore.status
     namespace = context.namespace
     step = current_step(restore, mode)
-    checking = step is Step.CHECK
+    checking = step is RestoreStep.CHECK
     needs: tuple[JobDependency, ...] = ()
     if checking and source.place is not None:
         needs = await store.needs(env.kube, namespace, source.place)
@@ -137,34 +137,42 @@ async def facts(
     return await _with_workloads(common, restore, step, env)
 
 
-async def _with_hold(known: RestoreFacts, context: BackupContext, step: Step | None, env: Env) -> RestoreFacts:
+async def _with_hold(known: RestoreFacts, context: BackupContext, step: RestoreStep | None, env: Env) -> RestoreFacts:
     """Add the Lease and, in the steps of an in-place Restore that need them, the instances."""
     if (hold := await physical.read_hold(env, context.namespace, context.name)) is None:
         return known
     left = store.folder(context.namespace, context.name, hold.replaced) if hold.replaced and context.stores else ""
     known = replace(known, hold=hold, left=left)
-    if not known.mode.in_place or step not in (Step.CHECK, Step.VERIFY, Step.CLOSE, Step.OPEN, Step.STOP):
+    if not known.mode.in_place or step not in (
+        RestoreStep.CHECK,
+        RestoreStep.VERIFY,
+        RestoreStep.CLOSE,
+        RestoreStep.OPEN,
+        RestoreStep.STOP,
+    ):
         return known
-    pods = await physical.read_pods(env, context, hold.instance, ask=step is not Step.STOP or hold.restore != known.uid)
+    pods = await physical.read_pods(
+        env, context, hold.instance, ask=step is not RestoreStep.STOP or hold.restore != known.uid
+    )
     return replace(
         known,
         pods=pods.there,
         stopping_since=pods.stopping_since,
         # Wait for unresponsive agents only before the instances are stopped, and not with `skipSafetyBackup`, where the
         # cluster may be broken.
-        unaware=(*pods.old, *pods.silent) if step is Step.STOP and not known.skip_safety else pods.old,
+        unaware=(*pods.old, *pods.silent) if step is RestoreStep.STOP and not known.skip_safety else pods.old,
         client_access=pods.client_access,
         room=pods.room,
     )
 
 
-async def _with_workloads(known: RestoreFacts, restore: Restore, step: Step | None, env: Env) -> RestoreFacts:
+async def _with_workloads(known: RestoreFacts, restore: Restore, step: RestoreStep | None, env: Env) -> RestoreFacts:
     namespace = restore.metadata.namespace
     chosen = application.selector(restore)
-    if chosen is None or step not in (Step.CHECK, Step.STOP_APPLICATION, Step.START_APPLICATION):
+    if chosen is None or step not in (RestoreStep.CHECK, RestoreStep.STOP_APPLICATION, RestoreStep.START_APPLICATION):
         return known
     try:
-        workloads = await application.read_workloads(env, namespace, chosen, ends=step is Step.STOP_APPLICATION)
+        workloads = await application.read_workloads(env, namespace, chosen, ends=step is RestoreStep.STOP_APPLICATION)
     except Forbidden as e:  # the operator still has the RBAC permissions of an older version
         return replace(known, refused=str(e))
     return replace(known, selects=",".join(f"{k}={v}" for k, v in sorted(chosen.items())), workloads=workloads)

@@ -38,14 +38,14 @@ from matriarch.controller.writes import apply_status
 from matriarch.decide.jobs import Phase
 from matriarch.decide.operations.holder import Operation
 from matriarch.decide.restore import later_writes
-from matriarch.decide.restore.facts import Mode, RestorePlan, Step
+from matriarch.decide.restore.facts import Mode, RestorePlan, RestoreStep
 from matriarch.decide.restore.plan import plan_restore
 from matriarch.kube.client import Object
 from matriarch.resources.backup import RESTORE, backup_resource
 from matriarch.resources.jobs.job import job_name
 from matriarch.resources.members import PARENT_LABEL
 
-_JOB_STEPS = (Step.VERIFY, Step.RESTORE, Step.TABLES, Step.UNDO)
+_JOB_STEPS = (RestoreStep.VERIFY, RestoreStep.RESTORE, RestoreStep.TABLES, RestoreStep.UNDO)
 
 
 @reconciles("Restore")
@@ -89,10 +89,10 @@ async def _advance(
     facts = await restore_gather.facts(
         found, restore, mode, context, source, name if step in _JOB_STEPS else None, job_status, env
     )
-    if step is Step.VERIFY and _recovers(mode, source) and job_status.job is None and not facts.work.noted:
+    if step is RestoreStep.VERIFY and _recovers(mode, source) and job_status.job is None and not facts.work.noted:
         restore, unsettled = await recovery_target.resolve_source_wal(env, restore, source)
         facts = replace(facts, unsettled=unsettled)
-    if step is Step.VERIFY and source.shipped and job_status.job is None:
+    if step is RestoreStep.VERIFY and source.shipped and job_status.job is None:
         shipped_until, unsettled = await litestream_restore.ask_source(env, restore, source)
         facts = replace(facts, unsettled=unsettled)
         source = replace(source, shipped_until=shipped_until)
@@ -191,10 +191,10 @@ async def _act(jobs: RestoreJobs, mode: Mode, plan: RestorePlan) -> None:
         )
     elif plan.create_safety:
         await create_if_absent(env, _safety_backup(restore, context, mode))
-    elif plan.make_job in (Step.TABLES, Step.UNDO):
+    elif plan.make_job in (RestoreStep.TABLES, RestoreStep.UNDO):
         await live_jobs.create(jobs)
     elif plan.make_job is not None and source.place is not None:
-        if plan.make_job is Step.VERIFY:
+        if plan.make_job is RestoreStep.VERIFY:
             await create_job(env, jobs.check(physical=_recovers(mode, source)))
         elif _recovers(mode, source):
             await create_job(env, await jobs.recover())
@@ -230,7 +230,9 @@ async def _write(env: Env, restore: Object, status: Object) -> None:
     await apply_status(env, restore, status, if_same="resourceVersion" if before != after else None)
 
 
-async def _record_events(env: Env, restore: Object, status: Object, plan: RestorePlan, step: Step | None) -> None:
+async def _record_events(
+    env: Env, restore: Object, status: Object, plan: RestorePlan, step: RestoreStep | None
+) -> None:
     if plan.phase is Phase.FAILED:
         await env.recorder.record(restore, plan.verdict.reason, plan.verdict.message, kind="Warning")
     elif plan.phase is Phase.COMPLETE:

@@ -19,7 +19,7 @@ from matriarch.controller.sqlite.litestream import shipping_location
 from matriarch.decide.backup.outcome import backup_defect, can_attempt_restore, is_good_backup
 from matriarch.decide.jobs import Phase
 from matriarch.decide.objects import labels_of, parse_time, status_of
-from matriarch.decide.restore.facts import Step, StepState
+from matriarch.decide.restore.facts import RestoreStep, StepState
 from matriarch.decide.sqlite.backup import is_sqlite_backup
 from matriarch.decide.verdict import Verdict
 from matriarch.kube.client import Object
@@ -218,9 +218,9 @@ def begun_physical(restore: Restore) -> bool | None:
     if restore.spec.tables is not None:  # its steps are the same for both methods
         return ".physical" in restore.status.backup_name if restore.status.backup_name else None
     steps = {step.name: step.state for step in restore.status.steps}
-    if steps.get(Step.CHECK) != StepState.DONE:
+    if steps.get(RestoreStep.CHECK) != StepState.DONE:
         return None
-    return Step.PREPARE in steps or Step.STOP in steps
+    return RestoreStep.PREPARE in steps or RestoreStep.STOP in steps
 
 
 async def wait_for_retention(source: RestoreSourceState, namespace: str, env: Env) -> Verdict | None:

@@ -16,7 +16,7 @@ from matriarch.decide.database.libraries import ExtensionUse, encode_uses
 from matriarch.decide.jobs import Phase
 from matriarch.decide.objects import parse_time, rfc3339, status_of, without_none
 from matriarch.decide.restore import later_writes
-from matriarch.decide.restore.facts import STEPS, Mode, RestorePlan, Step, StepState
+from matriarch.decide.restore.facts import STEPS, Mode, RestorePlan, RestoreStep, StepState
 from matriarch.decide.sqlite.backup import is_sqlite_backup
 from matriarch.decide.verdict import Verdict
 from matriarch.jobs import result
@@ -50,7 +50,7 @@ def restore_status(
     if plan.note_target is not None:
         status["targetUid"] = plan.note_target
     _job(status, plan, job)
-    if safety is not None and plan.steps.get(Step.SAFETY) is not None:
+    if safety is not None and plan.steps.get(RestoreStep.SAFETY) is not None:
         status["safetyBackup"] = safety
     if report is not None and report.ok:
         status |= _reported(restore, report)
@@ -122,8 +122,8 @@ def _steps(previous: Any, plan: RestorePlan, mode: Mode, now: str) -> list[dict[
 
 def _warned(steps: list[dict[str, Any]], report: result.Result, also: str) -> None:
     """Store the warnings of a successful Job in the message of its step."""
-    asked = Step.VERIFY if report.task == "verify" else Step.RESTORE
-    warnings = " ".join(filter(None, (*report.warnings, also if asked is Step.VERIFY else "")))
+    asked = RestoreStep.VERIFY if report.task == "verify" else RestoreStep.RESTORE
+    warnings = " ".join(filter(None, (*report.warnings, also if asked is RestoreStep.VERIFY else "")))
     for step in steps:
         if step["name"] == asked and warnings:
             step["message"] = warnings[:1024]
@@ -131,7 +131,7 @@ def _warned(steps: list[dict[str, Any]], report: result.Result, also: str) -> No
 
 def _with_warning(plan: RestorePlan, steps: list[dict[str, Any]]) -> Verdict:
     """Append the restore step's warnings to the final verdict, where a user who waits for completion will see them."""
-    message = next((step.get("message") for step in steps if step["name"] == Step.RESTORE), None)
+    message = next((step.get("message") for step in steps if step["name"] == RestoreStep.RESTORE), None)
     if plan.phase is not Phase.COMPLETE or not message:
         return plan.verdict
     return replace(plan.verdict, message=f"{plan.verdict.message} {message}")

@@ -10,7 +10,7 @@ from matriarch.controller.env import Env
 from matriarch.controller.jobs.lifecycle import expire_soon
 from matriarch.controller.restore.source import RestoreSourceState, source_of
 from matriarch.decide.objects import has_ended
-from matriarch.decide.restore.facts import SqliteRestoreFacts, Step
+from matriarch.decide.restore.facts import RestoreStep, SqliteRestoreFacts
 from matriarch.decide.sqlite.backup import is_sqlite_backup
 from matriarch.kube.client import Object
 from matriarch.resources import sqlite
@@ -18,7 +18,7 @@ from matriarch.resources.jobs.job import VOLUME_KEPT
 
 
 async def read_sqlite_facts(
-    env: Env, restore: Restore, around: BackupContext, source: RestoreSourceState, step: Step | None
+    env: Env, restore: Restore, around: BackupContext, source: RestoreSourceState, step: RestoreStep | None
 ) -> SqliteRestoreFacts | None:
     """Return the facts, or None if neither the backup nor the target is known to be SQLite."""
     # A backup that is named by its store is known only after the verify step.
@@ -34,7 +34,7 @@ async def read_sqlite_facts(
         wrong_engine=(file_name is not None or source.shipped) and target is not None and from_sqlite != into_sqlite,
         unsupported=_unsupported_field(restore),
         free_bytes=status.free_bytes if status is not None else None,
-        users=await pods_using_volume(env, around.namespace, around.name) if step is Step.CLOSE else (),
+        users=await pods_using_volume(env, around.namespace, around.name) if step is RestoreStep.CLOSE else (),
     )
 
 

@@ -26,7 +26,7 @@ from matriarch.controller.topology.restored_members import EMPTY_SHARDS
 from matriarch.controller.writes import apply_status, record_verdict
 from matriarch.decide.jobs import Phase
 from matriarch.decide.objects import condition_of, rfc3339, status_of
-from matriarch.decide.restore.facts import Step
+from matriarch.decide.restore.facts import RestoreStep
 from matriarch.decide.restore.scheduled_jobs import HOLD_PARAMETERS
 from matriarch.decide.topology.backup import combine
 from matriarch.decide.verdict import Readiness, Verdict
@@ -43,7 +43,7 @@ async def concerns_members(restore: Restore, env: Env) -> bool:
     """Return whether the Restore reads the Backup of a cluster with members, or would replace the data of one."""
     spec = restore.spec
     namespace = restore.metadata.namespace
-    if restore.status.step is not None and restore.status.step != Step.CHECK:
+    if restore.status.step is not None and restore.status.step != RestoreStep.CHECK:
         return restore.status.step in (MEMBERS, CONNECT)
     if spec.source.store is not None and spec.source.store.parent:
         return True
@@ -146,7 +146,7 @@ async def _begin(found: Object, restore: Restore, status: Object, env: Env) -> V
     for manifest in sources.restores:
         await create_if_absent(env, manifest)
         children.append(await env.kube.get("Restore", namespace, manifest["metadata"]["name"]) or manifest)
-    if all(child.get("status", {}).get("step") == Step.CREATE and not _failed(child) for child in children):
+    if all(child.get("status", {}).get("step") == RestoreStep.CREATE and not _failed(child) for child in children):
         spec = sources.spec or _spec_from_backups(children)
         await create_if_absent(env, _new_cluster(restore, sources, spec))
     verdict = combine("Restore", [part_of(child, child["metadata"]["name"]) for child in children])

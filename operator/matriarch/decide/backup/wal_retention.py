@@ -98,7 +98,7 @@ class Mark:
     made: datetime
 
 
-class Step(StrEnum):
+class WalRetentionStep(StrEnum):
     NOTHING = "Nothing"
     UNMARK = "Unmark"
     MARK = "Mark"
@@ -110,7 +110,7 @@ class Step(StrEnum):
 class ExpiryAction:
     """The action for this run. `gone` is set for DELETE, and the next run reconsiders the rest of the plan."""
 
-    step: Step
+    step: WalRetentionStep
     gone: tuple[str, ...] = ()
     until: datetime | None = None
     """For WAIT and MARK, when the deletion can proceed."""
@@ -162,15 +162,15 @@ def _needed(archive: Archive) -> tuple[int, str]:
 def next_step(plan: WalPlan, mark: Mark | None, archive: Archive) -> ExpiryAction:
     """Return the one step for this run. Any doubt withdraws the mark, so that the waiting period starts again."""
     if plan.frozen is not None or not plan.gone:
-        return ExpiryAction(Step.NOTHING if mark is None else Step.UNMARK)
+        return ExpiryAction(WalRetentionStep.NOTHING if mark is None else WalRetentionStep.UNMARK)
     if mark is None or mark.made - archive.now > MAX_CLOCK_SKEW:
-        return ExpiryAction(Step.MARK, until=archive.now + WAIT)
+        return ExpiryAction(WalRetentionStep.MARK, until=archive.now + WAIT)
     marked = _up_to(plan, mark.before, archive)
     if not marked:
-        return ExpiryAction(Step.MARK, until=archive.now + WAIT)
+        return ExpiryAction(WalRetentionStep.MARK, until=archive.now + WAIT)
     if archive.now - mark.made < WAIT:
-        return ExpiryAction(Step.WAIT, until=mark.made + WAIT)
-    return ExpiryAction(Step.DELETE, marked)
+        return ExpiryAction(WalRetentionStep.WAIT, until=mark.made + WAIT)
+    return ExpiryAction(WalRetentionStep.DELETE, marked)
 
 
 def _up_to(plan: WalPlan, before: int, archive: Archive) -> tuple[str, ...]:

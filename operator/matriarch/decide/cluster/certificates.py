@@ -50,7 +50,7 @@ class Leaf:
     whole: bool = True  # the private key and the heartbeat key are correct
 
 
-class Step(StrEnum):
+class CaRotationStep(StrEnum):
     """The next action on the CA."""
 
     MAKE = "make"
@@ -67,7 +67,7 @@ class Step(StrEnum):
 class CertificatePlan:
     """The certificate work that is due. `authority` is done first, but the leaves are planned for the current CA."""
 
-    authority: Step | None = None
+    authority: CaRotationStep | None = None
     issue: tuple[str, ...] = ()
     """Secrets that get a new certificate."""
     refresh: tuple[str, ...] = ()
@@ -85,7 +85,9 @@ def plan_certificates(authority: CertificateAuthority | None, leaves: Iterable[L
     leaves = tuple(leaves)
     if authority is None:
         missing = tuple(leaf.secret for leaf in leaves if leaf.certificate is None)
-        return CertificatePlan(Step.MAKE, missing, tuple(leaf.secret for leaf in leaves if leaf.secret not in missing))
+        return CertificatePlan(
+            CaRotationStep.MAKE, missing, tuple(leaf.secret for leaf in leaves if leaf.secret not in missing)
+        )
     if not authority.usable or authority.current is None:
         return CertificatePlan(broken="the certificate authority's Secret cannot be read")
     trusted = frozenset(c.fingerprint for c in (authority.current, authority.next, authority.previous) if c is not None)
@@ -100,16 +102,16 @@ def plan_certificates(authority: CertificateAuthority | None, leaves: Iterable[L
 
 def _authority_step(
     authority: CertificateAuthority, leaves: tuple[Leaf, ...], trusted: frozenset[str], now: datetime
-) -> Step | None:
+) -> CaRotationStep | None:
     assert authority.current is not None
     if not authority.heartbeat:
-        return Step.COMPLETE
+        return CaRotationStep.COMPLETE
     if authority.previous is not None and now >= authority.previous.not_after:
-        return Step.DROP
+        return CaRotationStep.DROP
     if authority.next is not None:
         everywhere = all(leaf.bundle == trusted for leaf in leaves)
-        return Step.SWITCH if everywhere and now - authority.next.not_before >= PUBLISHED else None
-    return Step.PREPARE if authority.current.due(now) else None
+        return CaRotationStep.SWITCH if everywhere and now - authority.next.not_before >= PUBLISHED else None
+    return CaRotationStep.PREPARE if authority.current.due(now) else None
 
 
 def _must_be_issued(leaf: Leaf, signer: Certificate, former: Certificate | None, now: datetime) -> bool:

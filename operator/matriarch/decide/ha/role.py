@@ -87,7 +87,7 @@ class RoleFacts:
 
 
 @dataclass(frozen=True, slots=True)
-class Step:
+class RoleStep:
     """The next action (`kind`) and a user-facing explanation (`why`)."""
 
     kind: Literal[
@@ -125,7 +125,7 @@ _LASTING = frozenset(
 """Steps that take the lead or destroy data on the strength of the Lease."""
 
 
-def next_step(f: RoleFacts) -> Step:
+def next_step(f: RoleFacts) -> RoleStep:
     """Return the agent's next step.
 
     No lasting step is taken while a peer knows a newer Lease. The Lease may have been restored from an older copy while
@@ -133,21 +133,21 @@ def next_step(f: RoleFacts) -> Step:
     """
     step = _by_the_lease(f)
     if step.kind in ("clone", "clone-source") and not f.lease_fresh:
-        return Step(
+        return RoleStep(
             "wait", "the Lease was not read yet, and the copy on the volume is not enough to start a clone", RETRY_DELAY
         )
     replaced = f.lease is not None and f.system_identifier in f.lease.replaced  # no newer Lease can undo this
     if step.kind in ("depose", "halt") and not f.lease_fresh and _may_lead(f) and not replaced:
         # The agent restarted while PostgreSQL kept running, and the copy may predate this primary's election. If the
         # primary really was deposed, fencing stops it.
-        return Step(
+        return RoleStep(
             "wait",
             "the Lease was not read yet, and the copy on the volume is not enough to stop a primary",
             RETRY_DELAY,
         )
     if f.lease is not None and f.epoch_heard > f.lease.epoch and step.kind in _LASTING:
         why = f"a peer knows epoch {f.epoch_heard}, but the Lease is at {f.lease.epoch}: it is stale or was restored"
-        return Step("wait", why, RETRY_DELAY)
+        return RoleStep("wait", why, RETRY_DELAY)
     return step
 
 
@@ -156,7 +156,7 @@ def _may_lead(f: RoleFacts) -> bool:
     return f.server == "primary" or (f.server == "starting" and f.data == "primary")
 
 
-def _by_the_lease(f: RoleFacts) -> Step:
+def _by_the_lease(f: RoleFacts) -> RoleStep:
     """Return the step that the Lease calls for. The first check that applies decides."""
     lease = f.lease
     if lease is None:
@@ -166,7 +166,7 @@ def _by_the_lease(f: RoleFacts) -> Step:
     if f.system_identifier in lease.replaced:
         return _of_before(f, lease)
     if f.system_identifier and lease.system_identifier and f.system_identifier != lease.system_identifier:
-        return Step("wait", f"the volume holds database system {f.system_identifier}, but the Lease names another")
+        return RoleStep("wait", f"the volume holds database system {f.system_identifier}, but the Lease names another")
     if lease.mode == "follow":
         return _in_replica_cluster(f, lease)
     if lease.epoch == 0:
@@ -176,59 +176,59 @@ def _by_the_lease(f: RoleFacts) -> Step:
     return _as_member(f, lease)
 
 
-def _without_lease(f: RoleFacts) -> Step:
+def _without_lease(f: RoleFacts) -> RoleStep:
     if f.server == "primary":
-        return Step("wait", "the Lease is gone; the primary keeps running unless its peers or fencing stop it")
-    return Step("wait", "no Lease is known yet")
+        return RoleStep("wait", "the Lease is gone; the primary keeps running unless its peers or fencing stop it")
+    return RoleStep("wait", "no Lease is known yet")
 
 
-def _bootstrap(f: RoleFacts, lease: LeaseState) -> Step:
+def _bootstrap(f: RoleFacts, lease: LeaseState) -> RoleStep:
     if lease.bootstrap != f.instance:
-        return Step("wait", f"{lease.bootstrap} is initializing the cluster")
+        return RoleStep("wait", f"{lease.bootstrap} is initializing the cluster")
     if lease.filling is not None and (not lease.filling.done or f.current_restore != lease.filling.restore):
         # Wait even if the volume is empty or has other data. An empty database in place of the restored one would look
         # like a success.
-        return Step("wait", f"Restore {lease.filling.restore} has not restored its data to this volume yet")
+        return RoleStep("wait", f"Restore {lease.filling.restore} has not restored its data to this volume yet")
     if f.data == "none":
-        return Step("initialize", "the cluster is new")
+        return RoleStep("initialize", "the cluster is new")
     if f.data == "primary":
-        return Step("record-bootstrap", "the initial data exists but is not recorded in the Lease yet")
-    return Step("wait", "the volume holds standby data of a cluster that the Lease does not record")
+        return RoleStep("record-bootstrap", "the initial data exists but is not recorded in the Lease yet")
+    return RoleStep("wait", "the volume holds standby data of a cluster that the Lease does not record")
 
 
-def _replaced(f: RoleFacts, lease: LeaseState, filling: RestoreHold) -> Step:
+def _replaced(f: RoleFacts, lease: LeaseState, filling: RestoreHold) -> RoleStep:
     """Return the step during an in-place Restore: all instances stop, then one starts on the restored data."""
     if f.server != "stopped":
-        return Step("halt", f"{filling.owner} is replacing the data")
+        return RoleStep("halt", f"{filling.owner} is replacing the data")
     if not filling.done:
-        return Step("wait", f"{filling.owner} is preparing new data; the current data is kept")
+        return RoleStep("wait", f"{filling.owner} is preparing new data; the current data is kept")
     if lease.bootstrap != f.instance:
-        return Step("wait", f"{lease.bootstrap} starts first, on the data from {filling.owner}")
+        return RoleStep("wait", f"{lease.bootstrap} starts first, on the data from {filling.owner}")
     if f.current_restore == filling.restore:
         if f.data == "primary":
-            return Step("record-bootstrap", "the restored data exists but is not recorded in the Lease yet")
-        return Step("wait", f"the data from {filling.owner} is in state {f.data} and needs manual intervention")
+            return RoleStep("record-bootstrap", "the restored data exists but is not recorded in the Lease yet")
+        return RoleStep("wait", f"the data from {filling.owner} is in state {f.data} and needs manual intervention")
     if filling.restore not in f.staged_restores:
-        return Step("wait", f"the data from {filling.owner} is missing from this volume")
+        return RoleStep("wait", f"the data from {filling.owner} is missing from this volume")
     if not f.lease_fresh:
-        return Step("wait", "the Lease was not read yet, and the copy on the volume may be stale")
-    return Step("exchange", f"switching to the data from {filling.owner}")
+        return RoleStep("wait", "the Lease was not read yet, and the copy on the volume may be stale")
+    return RoleStep("exchange", f"switching to the data from {filling.owner}")
 
 
-def _of_before(f: RoleFacts, lease: LeaseState) -> Step:
+def _of_before(f: RoleFacts, lease: LeaseState) -> RoleStep:
     """Return the step for a volume whose data an in-place Restore replaced on purpose. It is re-cloned."""
     if f.server != "stopped":
-        return Step("depose", f"a Restore or upgrade replaced database system {f.system_identifier}")
+        return RoleStep("depose", f"a Restore or upgrade replaced database system {f.system_identifier}")
     if not f.lease_fresh:
-        return Step("wait", "the Lease was not read yet, and the copy on the volume may be stale")
+        return RoleStep("wait", "the Lease was not read yet, and the copy on the volume may be stale")
     if lease.holder is None or lease.holder.instance == f.instance:
-        return Step(
+        return RoleStep(
             "wait", "the volume holds data from before a Restore, but the Lease names it as the restored volume"
         )
-    return Step("clone", f"a Restore or upgrade replaced database system {f.system_identifier}")
+    return RoleStep("clone", f"a Restore or upgrade replaced database system {f.system_identifier}")
 
 
-def _as_holder(f: RoleFacts, lease: LeaseState) -> Step:
+def _as_holder(f: RoleFacts, lease: LeaseState) -> RoleStep:
     # A single instance may start from its own copy of the Lease, with two exceptions. After "fenced", a demotion may
     # have been recorded since the copy was written. If a Restore staged other data, only the real Lease shows which
     # data is authoritative.
@@ -236,29 +236,29 @@ def _as_holder(f: RoleFacts, lease: LeaseState) -> Step:
         f.single and lease.mode == "alone" and not f.lease_fresh and f.fenced < lease.epoch and not f.staged_restores
     )
     if not f.lease_fresh and not own_copy:
-        return Step("wait", "the Lease was not read yet, and the copy on the volume may be stale")
+        return RoleStep("wait", "the Lease was not read yet, and the copy on the volume may be stale")
     if f.server == "starting":
-        return Step("wait", "PostgreSQL is starting")
+        return RoleStep("wait", "PostgreSQL is starting")
     if f.outdated and f.server in ("stopped", "standby"):
-        return Step("start-standby" if f.server == "stopped" else "wait", f.outdated)
+        return RoleStep("start-standby" if f.server == "stopped" else "wait", f.outdated)
     # "Fenced" is final: only a new compare-and-swap restores the authority to lead (S11).
     authorised = f.authority == lease.epoch and f.fenced < lease.epoch
     if not authorised and not own_copy:
         if f.claiming:
-            return Step("wait", "this instance's Lease update is still in flight", CLAIMED_AGAIN)
+            return RoleStep("wait", "this instance's Lease update is still in flight", CLAIMED_AGAIN)
         # A postmaster that still runs as primary proves that no other member was elected, because fencing would have
         # stopped it.
         if f.server == "primary" and max(f.promise_heard, f.promised) <= lease.epoch and f.fenced < lease.epoch:
-            return Step("lead")
+            return RoleStep("lead")
         if _goes_on(f, lease):
-            return Step(
+            return RoleStep(
                 "start-primary",
                 "the API server is unavailable, and enough voters follow this instance to rule out another primary",
             )
         grace = _reclaim_delay(f, lease)
         waited = f.now - f.quiet_since
         if f.server != "primary" and lease.mode != "alone" and waited < grace:
-            return Step("wait", "an election may be under way", grace - waited)
+            return RoleStep("wait", "an election may be under way", grace - waited)
         too_few_heard = f.authority == 0 and f.heard < max(lease.k, 1)
         # Mode `alone` needs no wait. The copy on the volume is then newer than any Lease from before another member
         # could be elected, so a restored Lease would be recognized.
@@ -268,33 +268,33 @@ def _as_holder(f: RoleFacts, lease: LeaseState) -> Step:
             and too_few_heard
             and (left := max(f.quiet_since, f.lease_known_since) + UNHEARD - f.now) > 0
         ):
-            return Step("wait", "too few peers have answered to rule out an election", min(left, RETRY_DELAY))
+            return RoleStep("wait", "too few peers have answered to rule out an election", min(left, RETRY_DELAY))
         if f.server != "primary" and f.yields_leadership:
-            return Step("wait", "PostgreSQL has failed to start for too long; another instance may be elected now")
-        return Step("reclaim", "the Lease names this incarnation")
+            return RoleStep("wait", "PostgreSQL has failed to start for too long; another instance may be elected now")
+        return RoleStep("reclaim", "the Lease names this incarnation")
     if max(f.promise_heard, f.promised) > lease.epoch:
-        return Step("reclaim", "a voter promised a higher epoch")
+        return RoleStep("reclaim", "a voter promised a higher epoch")
     if f.server == "standby":
         if lease.promoting is not None:
-            return Step("promote")
+            return RoleStep("promote")
         # The instance started from a copy of the Lease that predates its promotion. It still has every commit that it
         # acknowledged as primary.
         if f.lease_fresh:
-            return Step("claim", "the Lease names this instance as primary, but it runs as a standby")
-        return Step(
+            return RoleStep("claim", "the Lease names this instance as primary, but it runs as a standby")
+        return RoleStep(
             "wait", "the Lease names this instance as primary, but it runs as a standby and cannot claim a timeline yet"
         )
     if f.server == "primary":
-        return Step("lead")
+        return RoleStep("lead")
     if f.data == "primary" and _is_unfinished(f, lease):
-        return Step(
+        return RoleStep(
             "start-standby", "a crash interrupted the promotion, and the claimed timeline has no WAL record yet"
         )
     if f.data == "primary":
-        return Step("start-primary", "the Lease names this incarnation")
+        return RoleStep("start-primary", "the Lease names this incarnation")
     if f.data == "standby":
-        return Step("start-standby", "this instance will be promoted")
-    return Step(
+        return RoleStep("start-standby", "this instance will be promoted")
+    return RoleStep(
         "wait",
         f"the Lease names this instance as primary, but its data is in state {f.data} and needs manual intervention",
     )
@@ -335,26 +335,26 @@ def _goes_on(f: RoleFacts, lease: LeaseState) -> bool:
     return f.following >= lease.k if lease.mode == "quorum" else lease.mode == "alone" and f.single
 
 
-def _as_member(f: RoleFacts, lease: LeaseState) -> Step:
+def _as_member(f: RoleFacts, lease: LeaseState) -> RoleStep:
     holder = lease.holder
     assert holder is not None
     if _may_lead(f):
-        return Step("depose", f"{holder.instance} is the primary of epoch {lease.epoch}")
+        return RoleStep("depose", f"{holder.instance} is the primary of epoch {lease.epoch}")
     if holder.instance == f.instance and (f.server != "stopped" or f.data in ("none", "broken")):
         # The Lease holder has this instance's address, so the instance would clone or follow itself.
-        return Step("wait", "the primary ran on another volume of this instance, so there is no primary to follow")
+        return RoleStep("wait", "the primary ran on another volume of this instance, so there is no primary to follow")
     if f.data in ("none", "broken"):
-        return Step("clone", f"from {holder.instance}")
+        return RoleStep("clone", f"from {holder.instance}")
     if f.server == "stopped":
         left = f.epoch_seen + PROMOTION_FIRST - f.now
         if left > 0 and f.data == "primary" and lease.promoting is not None and _can_spare(f, lease):
-            return Step("wait", f"{holder.instance} must finish its promotion first", min(left, RETRY_DELAY // 2))
-        return Step("start-standby", f"{holder.instance} is the primary of epoch {lease.epoch}")
+            return RoleStep("wait", f"{holder.instance} must finish its promotion first", min(left, RETRY_DELAY // 2))
+        return RoleStep("start-standby", f"{holder.instance} is the primary of epoch {lease.epoch}")
     if f.server == "starting":
-        return Step("follow", "recovery has not reached a consistent state yet")
+        return RoleStep("follow", "recovery has not reached a consistent state yet")
     if f.me is not None and f.me == lease.switchover_target:
-        return Step("inherit", f"{holder.instance} stopped cleanly and named this instance as switchover target")
-    return Step("follow")
+        return RoleStep("inherit", f"{holder.instance} stopped cleanly and named this instance as switchover target")
+    return RoleStep("follow")
 
 
 def _can_spare(f: RoleFacts, lease: LeaseState) -> bool:
@@ -362,33 +362,33 @@ def _can_spare(f: RoleFacts, lease: LeaseState) -> bool:
     return lease.mode != "quorum" or len(set(lease.voters) - {f.me, lease.holder}) >= lease.k
 
 
-def _in_replica_cluster(f: RoleFacts, lease: LeaseState) -> Step:
+def _in_replica_cluster(f: RoleFacts, lease: LeaseState) -> RoleStep:
     """Return the step in a replica cluster.
 
     No instance may run as primary, whatever its volume holds. Only a change of the Lease ends this mode.
     """
     if _may_lead(f):
-        return Step("depose", "this is a replica cluster")
+        return RoleStep("depose", "this is a replica cluster")
     if lease.holder is None:
         return _first_copy(f, lease)
     if f.data in ("none", "broken"):
         if lease.holder.instance == f.instance:  # this is the designated primary, so it has no peer to clone
-            return Step("clone-source", "the designated primary lost its data")
-        return Step("clone", f"from {lease.holder.instance}")
+            return RoleStep("clone-source", "the designated primary lost its data")
+        return RoleStep("clone", f"from {lease.holder.instance}")
     if f.me is not None and f.me != lease.holder and f.me.instance == lease.holder.instance:
         # This must precede the start. A copy from an archive becomes consistent only by replaying that archive, which
         # only the designated primary reads.
-        return Step("take-place", "this new clone replaces the designated primary")
+        return RoleStep("take-place", "this new clone replaces the designated primary")
     if f.server == "stopped":
-        return Step("start-standby", "this is a replica cluster")
-    return Step("follow-source" if f.me == lease.holder else "follow")
+        return RoleStep("start-standby", "this is a replica cluster")
+    return RoleStep("follow-source" if f.me == lease.holder else "follow")
 
 
-def _first_copy(f: RoleFacts, lease: LeaseState) -> Step:
+def _first_copy(f: RoleFacts, lease: LeaseState) -> RoleStep:
     if lease.bootstrap != f.instance:
-        return Step("wait", f"{lease.bootstrap} is cloning the source")
+        return RoleStep("wait", f"{lease.bootstrap} is cloning the source")
     if f.data in ("none", "broken"):
-        return Step("clone-source", "the cluster is new")
+        return RoleStep("clone-source", "the cluster is new")
     if f.data == "standby":
-        return Step("record-copy", "the source was cloned, but the Lease does not record that yet")
-    return Step("wait", "the volume holds primary data of a cluster that the Lease does not record")
+        return RoleStep("record-copy", "the source was cloned, but the Lease does not record that yet")
+    return RoleStep("wait", "the volume holds primary data of a cluster that the Lease does not record")

@@ -56,9 +56,9 @@ class VoterChange:
     why: str = ""
 
 
-Step = Literal["lease", "postgres", "barrier", "probe"]
+VoterChangeStep = Literal["lease", "postgres", "barrier", "probe"]
 
-STEPS: dict[str, tuple[Step, ...]] = {
+STEPS: dict[str, tuple[VoterChangeStep, ...]] = {
     "to-quorum": ("probe", "postgres", "barrier", "lease"),
     "add": ("lease", "postgres"),
     "remove": ("postgres", "barrier", "lease"),

@@ -15,7 +15,7 @@ UPGRADED = "Upgraded"
 """The reason of an upgrade that has a backup of the new version, so that the old data can be deleted."""
 
 
-class Step(StrEnum):
+class UpgradeStep(StrEnum):
     CHECK = "Check"
     BACK_UP = "BackUp"
     REHEARSE = "Rehearse"
@@ -26,9 +26,9 @@ class Step(StrEnum):
     BACK_UP_AGAIN = "BackUpAgain"
 
 
-JOB_STEPS = (Step.CHECK, Step.REHEARSE, Step.UPGRADE)
-BACKUP_STEPS = (Step.BACK_UP, Step.BACK_UP_AGAIN)
-STOPPED_STEPS = (Step.STOP, Step.UPGRADE)
+JOB_STEPS = (UpgradeStep.CHECK, UpgradeStep.REHEARSE, UpgradeStep.UPGRADE)
+BACKUP_STEPS = (UpgradeStep.BACK_UP, UpgradeStep.BACK_UP_AGAIN)
+STOPPED_STEPS = (UpgradeStep.STOP, UpgradeStep.UPGRADE)
 
 
 class Phase(StrEnum):
@@ -46,7 +46,7 @@ class Upgrade:
     from_version: str
     to_version: str
     phase: Phase = Phase.RUNNING
-    step: Step = Step.CHECK
+    step: UpgradeStep = UpgradeStep.CHECK
     reason: str | None = None
     message: str | None = None
     started_at: datetime

@@ -16,10 +16,10 @@ from matriarch.decide.major_upgrade.facts import (
     UPGRADED,
     Action,
     Phase,
-    Step,
     Upgrade,
     UpgradeFacts,
     UpgradePlan,
+    UpgradeStep,
 )
 from matriarch.decide.verdict import Readiness, Verdict
 from matriarch.decide.waits import WaitState, await_backup, await_job
@@ -31,14 +31,14 @@ START_PATIENCE = timedelta(minutes=30)
 """How long the upgrade hides the cluster's own Stalled verdict, which counts the time since the upgrade began."""
 
 _ACTIVITY = {
-    Step.CHECK: "checking extensions and free space.",
-    Step.BACK_UP: "taking a backup.",
-    Step.REHEARSE: "rehearsing on a restored copy.",
-    Step.WAIT: "the rehearsal passed.",
-    Step.STOP: "stopping the instances.",
-    Step.UPGRADE: "running pg_upgrade.",
-    Step.START: "starting the primary and re-cloning the replicas.",
-    Step.BACK_UP_AGAIN: "taking the first backup of the new version.",
+    UpgradeStep.CHECK: "checking extensions and free space.",
+    UpgradeStep.BACK_UP: "taking a backup.",
+    UpgradeStep.REHEARSE: "rehearsing on a restored copy.",
+    UpgradeStep.WAIT: "the rehearsal passed.",
+    UpgradeStep.STOP: "stopping the instances.",
+    UpgradeStep.UPGRADE: "running pg_upgrade.",
+    UpgradeStep.START: "starting the primary and re-cloning the replicas.",
+    UpgradeStep.BACK_UP_AGAIN: "taking the first backup of the new version.",
 }
 
 
@@ -55,16 +55,16 @@ def plan_upgrade(facts: UpgradeFacts) -> UpgradePlan:
     if facts.result is not None and facts.result.warnings:  # A repeated Pod has none, so the rehearsal's stay.
         upgrade = replace(upgrade, warnings=facts.result.warnings)
     match upgrade.step:
-        case Step.CHECK:
-            return _job_step(facts, upgrade, POD_STARTS_WITHIN) or _enter(facts, upgrade, Step.BACK_UP)
-        case Step.BACK_UP:
+        case UpgradeStep.CHECK:
+            return _job_step(facts, upgrade, POD_STARTS_WITHIN) or _enter(facts, upgrade, UpgradeStep.BACK_UP)
+        case UpgradeStep.BACK_UP:
             return _backup_step(facts, upgrade)
-        case Step.REHEARSE:
+        case UpgradeStep.REHEARSE:
             rehearsed = replace(upgrade, rehearsal_seconds=int((facts.now - upgrade.step_started_at).total_seconds()))
-            return _job_step(facts, upgrade, POD_STARTS_WITHIN) or _enter(facts, rehearsed, Step.WAIT)
-        case Step.WAIT:
+            return _job_step(facts, upgrade, POD_STARTS_WITHIN) or _enter(facts, rehearsed, UpgradeStep.WAIT)
+        case UpgradeStep.WAIT:
             return _wait(facts, upgrade)
-        case Step.STOP:
+        case UpgradeStep.STOP:
             return _stop(facts, upgrade)
         case _:
             return _convert(facts, upgrade)
@@ -118,9 +118,9 @@ def _backup_step(facts: UpgradeFacts, upgrade: Upgrade) -> UpgradePlan:
     if backup.state is WaitState.RUNNING:
         return _working(facts, upgrade, f"See Backup {facts.backup.name}.")
     is_good = backup.state is WaitState.SUCCEEDED
-    if upgrade.step is Step.BACK_UP:
+    if upgrade.step is UpgradeStep.BACK_UP:
         if is_good:
-            return _enter(facts, upgrade, Step.REHEARSE)
+            return _enter(facts, upgrade, UpgradeStep.REHEARSE)
         return _fail(facts, upgrade, "BackupFailed", backup.message)
     done = f"Upgraded from PostgreSQL {upgrade.from_version} to {upgrade.to_version}."
     if upgrade.warnings:
@@ -137,16 +137,16 @@ def _wait(facts: UpgradeFacts, upgrade: Upgrade) -> UpgradePlan:
     if facts.busy or not facts.healthy:
         plan = _working(facts, upgrade, f"Waiting for {facts.busy or 'all instances to be ready'}.")
         return replace(plan, verdict=replace(plan.verdict, queued=True)) if facts.healthy else plan
-    return _enter(facts, replace(upgrade, stopped_at=facts.now), Step.STOP)
+    return _enter(facts, replace(upgrade, stopped_at=facts.now), UpgradeStep.STOP)
 
 
 def _stop(facts: UpgradeFacts, upgrade: Upgrade) -> UpgradePlan:
     if facts.held_epoch is None:
         if facts.busy or not facts.healthy:
-            return _enter(facts, replace(upgrade, stopped_at=None), Step.WAIT)
+            return _enter(facts, replace(upgrade, stopped_at=None), UpgradeStep.WAIT)
         return _working(facts, upgrade, action=Action.HOLD)
     if not facts.primary_has_pod:
-        return _enter(facts, replace(upgrade, epoch=facts.held_epoch), Step.UPGRADE)
+        return _enter(facts, replace(upgrade, epoch=facts.held_epoch), UpgradeStep.UPGRADE)
     if facts.now - upgrade.step_started_at > STOPPED_PATIENCE:
         return _fail(facts, upgrade, "NotStopped", "The primary's Pod did not stop; check its node.")
     return _working(facts, upgrade)
@@ -160,23 +160,23 @@ def _convert(facts: UpgradeFacts, upgrade: Upgrade) -> UpgradePlan:
 
 
 def _after_commit(facts: UpgradeFacts, upgrade: Upgrade) -> UpgradePlan:
-    if upgrade.step is Step.BACK_UP_AGAIN:
+    if upgrade.step is UpgradeStep.BACK_UP_AGAIN:
         return _backup_step(facts, upgrade)
-    if upgrade.step is not Step.START:
-        return _enter(facts, upgrade, Step.START)
+    if upgrade.step is not UpgradeStep.START:
+        return _enter(facts, upgrade, UpgradeStep.START)
     if facts.primary_runs and upgrade.primary_down_seconds is None and upgrade.stopped_at is not None:
         upgrade = replace(upgrade, primary_down_seconds=int((facts.now - upgrade.stopped_at).total_seconds()))
-    return _enter(facts, upgrade, Step.BACK_UP_AGAIN) if facts.healthy else _working(facts, upgrade)
+    return _enter(facts, upgrade, UpgradeStep.BACK_UP_AGAIN) if facts.healthy else _working(facts, upgrade)
 
 
-def _enter(facts: UpgradeFacts, upgrade: Upgrade, step: Step) -> UpgradePlan:
+def _enter(facts: UpgradeFacts, upgrade: Upgrade, step: UpgradeStep) -> UpgradePlan:
     return _working(facts, replace(upgrade, step=step, step_started_at=facts.now))
 
 
 def _working(facts: UpgradeFacts, upgrade: Upgrade, detail: str = "", *, action: Action | None = None) -> UpgradePlan:
     message = f"Upgrading to PostgreSQL {upgrade.to_version}: {_ACTIVITY[upgrade.step]} {detail}".strip()
     verdict = Verdict.working("Upgrading", message)
-    starting = upgrade.step is Step.START and facts.now - upgrade.step_started_at < START_PATIENCE
+    starting = upgrade.step is UpgradeStep.START and facts.now - upgrade.step_started_at < START_PATIENCE
     if starting and facts.cluster.reason != "StartingRestored":
         verdict = replace(verdict, message=f"{message} {facts.cluster.message}")
     elif not starting and upgrade.step not in STOPPED_STEPS and facts.cluster.standing is not Readiness.READY:

@@ -13,7 +13,7 @@ from matriarch.decide.restore.facts import Workload
 from matriarch.decide.verdict import Verdict
 
 
-class Step(StrEnum):
+class MigrationStep(StrEnum):
     """The steps of a run, in order. A run skips those that it does not need."""
 
     CHECK = "Check"
@@ -27,7 +27,7 @@ class Step(StrEnum):
     """Reads the history again after a restore, or after a deploy that left no result."""
 
 
-JOB_STEPS = (Step.CHECK, Step.REHEARSE, Step.DEPLOY, Step.INSPECT)
+JOB_STEPS = (MigrationStep.CHECK, MigrationStep.REHEARSE, MigrationStep.DEPLOY, MigrationStep.INSPECT)
 
 
 @dataclass(frozen=True, slots=True)
@@ -44,7 +44,7 @@ class Run:
     revision: str
     started_at: datetime
     finished_at: datetime | None = None
-    step: Step | None = None
+    step: MigrationStep | None = None
     step_started_at: datetime | None = None
     created: bool = False
     check_only: bool = False

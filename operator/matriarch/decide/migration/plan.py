@@ -13,7 +13,7 @@ from datetime import timedelta
 
 from matriarch.decide.jobs import Phase, why_failed
 from matriarch.decide.migration.advice import with_next_step
-from matriarch.decide.migration.facts import Action, Failure, MigrationFacts, MigrationPlan, Run, Step
+from matriarch.decide.migration.facts import Action, Failure, MigrationFacts, MigrationPlan, MigrationStep, Run
 from matriarch.decide.operations.holder import BACKUP, MIGRATION, Operation, find_holder, waiting_for
 from matriarch.decide.restore.application import APPLICATION_WITHIN
 from matriarch.decide.verdict import Verdict
@@ -24,16 +24,16 @@ INTERRUPTED = "DeployInterrupted"
 """The deploy's Job ended without a result, so only the database can tell what was applied."""
 
 _UNCHANGED = "No migration was applied."
-_READ_ONLY_STEPS = (Step.CHECK, Step.STOP_APPLICATION, Step.BACKUP, Step.REHEARSE)
+_READ_ONLY_STEPS = (MigrationStep.CHECK, MigrationStep.STOP_APPLICATION, MigrationStep.BACKUP, MigrationStep.REHEARSE)
 _PROGRESS = {
-    Step.CHECK: ("Checking", "Comparing the migrations with the database."),
-    Step.STOP_APPLICATION: ("StoppingApplication", "Stopping the application."),
-    Step.BACKUP: ("BackingUp", "Backing up the database."),
-    Step.REHEARSE: ("Rehearsing", "Running the migrations on a restored copy."),
-    Step.DEPLOY: ("Deploying", "Applying the migrations."),
-    Step.RESTORE: ("Restoring", "The deploy failed; restoring the backup."),
-    Step.START_APPLICATION: ("StartingApplication", "Starting the application."),
-    Step.INSPECT: ("Inspecting", "Reading the migration history again."),
+    MigrationStep.CHECK: ("Checking", "Comparing the migrations with the database."),
+    MigrationStep.STOP_APPLICATION: ("StoppingApplication", "Stopping the application."),
+    MigrationStep.BACKUP: ("BackingUp", "Backing up the database."),
+    MigrationStep.REHEARSE: ("Rehearsing", "Running the migrations on a restored copy."),
+    MigrationStep.DEPLOY: ("Deploying", "Applying the migrations."),
+    MigrationStep.RESTORE: ("Restoring", "The deploy failed; restoring the backup."),
+    MigrationStep.START_APPLICATION: ("StartingApplication", "Starting the application."),
+    MigrationStep.INSPECT: ("Inspecting", "Reading the migration history again."),
 }
 
 
@@ -44,22 +44,22 @@ def plan_migration(facts: MigrationFacts) -> MigrationPlan:
         return _idle(facts)
     if _is_before_deploy(facts, run) and (failure := _reason_to_stop(facts, run)) is not None:
         return _fail(facts, run, failure)
-    if run.may_restore and run.step is Step.DEPLOY and _running(facts):
+    if run.may_restore and run.step is MigrationStep.DEPLOY and _running(facts):
         run = replace(run, may_restore=False)
     match run.step:
-        case Step.CHECK:
+        case MigrationStep.CHECK:
             return _check(facts, run)
-        case Step.STOP_APPLICATION:
+        case MigrationStep.STOP_APPLICATION:
             return _stop_application(facts, run)
-        case Step.BACKUP:
+        case MigrationStep.BACKUP:
             return _backup(facts, run)
-        case Step.REHEARSE:
+        case MigrationStep.REHEARSE:
             return _rehearse(facts, run)
-        case Step.DEPLOY:
+        case MigrationStep.DEPLOY:
             return _deploy(facts, run)
-        case Step.RESTORE:
+        case MigrationStep.RESTORE:
             return _restore(facts, run)
-        case Step.START_APPLICATION:
+        case MigrationStep.START_APPLICATION:
             return _start_application(facts, run)
         case _:
             return _inspect(facts, run)
@@ -67,7 +67,13 @@ def plan_migration(facts: MigrationFacts) -> MigrationPlan:
 
 def holds_application(step: str | None) -> bool:
     """Return whether a run in this step keeps the workloads stopped that it has scaled to zero."""
-    return step in (Step.STOP_APPLICATION, Step.BACKUP, Step.REHEARSE, Step.DEPLOY, Step.RESTORE)
+    return step in (
+        MigrationStep.STOP_APPLICATION,
+        MigrationStep.BACKUP,
+        MigrationStep.REHEARSE,
+        MigrationStep.DEPLOY,
+        MigrationStep.RESTORE,
+    )
 
 
 def _idle(facts: MigrationFacts) -> MigrationPlan:
@@ -88,7 +94,7 @@ def _idle(facts: MigrationFacts) -> MigrationPlan:
         check_only=not changed,
         resolve=facts.resolve,
     )
-    return _enter(facts, run, Step.CHECK)
+    return _enter(facts, run, MigrationStep.CHECK)
 
 
 def _restored_since(facts: MigrationFacts, run: Run) -> bool:
@@ -96,7 +102,7 @@ def _restored_since(facts: MigrationFacts, run: Run) -> bool:
 
 
 def _is_before_deploy(facts: MigrationFacts, run: Run) -> bool:
-    return run.step in _READ_ONLY_STEPS or (run.step is Step.DEPLOY and facts.job is None and not run.created)
+    return run.step in _READ_ONLY_STEPS or (run.step is MigrationStep.DEPLOY and facts.job is None and not run.created)
 
 
 def _reason_to_stop(facts: MigrationFacts, run: Run) -> Failure | None:
@@ -107,7 +113,7 @@ def _reason_to_stop(facts: MigrationFacts, run: Run) -> Failure | None:
         return Failure("Refused", f"Kubernetes refused step {run.step}: {facts.refused} {_UNCHANGED}")
     if facts.restoring is not None or _restored_since(facts, run):
         return Failure("DatabaseRestored", f"A Restore of the cluster interrupted the run. {_UNCHANGED}")
-    if run.selector is not None and run.step is not Step.STOP_APPLICATION and (running := _running(facts)):
+    if run.selector is not None and run.step is not MigrationStep.STOP_APPLICATION and (running := _running(facts)):
         message = (
             f"{running} was scaled up while it had to stay stopped. Remove spec.replicas from its manifest in Git, "
             f"or pause whatever scales it. {_UNCHANGED}"
@@ -137,14 +143,16 @@ def _check(facts: MigrationFacts, run: Run) -> MigrationPlan:
     if (waiting := _wait_for_turn(facts, run, beside_backups=not facts.backs_up)) is not None:
         return waiting
     if facts.selector is None:
-        return _enter(facts, run, Step.BACKUP if facts.backs_up else Step.DEPLOY)
-    return _enter(facts, replace(run, selector=facts.selector, may_restore=facts.restores), Step.STOP_APPLICATION)
+        return _enter(facts, run, MigrationStep.BACKUP if facts.backs_up else MigrationStep.DEPLOY)
+    return _enter(
+        facts, replace(run, selector=facts.selector, may_restore=facts.restores), MigrationStep.STOP_APPLICATION
+    )
 
 
 def _stop_application(facts: MigrationFacts, run: Run) -> MigrationPlan:
     busy = ", ".join(str(w) for w in facts.workloads if w.replicas or w.there)
     if not busy:
-        return _enter(facts, run, Step.BACKUP if facts.backs_up else Step.DEPLOY)
+        return _enter(facts, run, MigrationStep.BACKUP if facts.backs_up else MigrationStep.DEPLOY)
     if facts.now - (run.step_started_at or facts.now) > APPLICATION_WITHIN:
         message = f"{busy} did not stop within {_minutes(APPLICATION_WITHIN)}. {_UNCHANGED}"
         return _fail(facts, run, Failure("ApplicationDoesNotStop", message))
@@ -166,11 +174,11 @@ def _backup(facts: MigrationFacts, run: Run) -> MigrationPlan:
             f"others. Use onFailure: keep. {_UNCHANGED}"
         )
         return _fail(facts, run, Failure("OtherDatabases", message))
-    return _enter(facts, run, Step.REHEARSE if facts.rehearses else Step.DEPLOY)
+    return _enter(facts, run, MigrationStep.REHEARSE if facts.rehearses else MigrationStep.DEPLOY)
 
 
 def _rehearse(facts: MigrationFacts, run: Run) -> MigrationPlan:
-    return _job_step(facts, run, "rehearsal") or _enter(facts, run, Step.DEPLOY)
+    return _job_step(facts, run, "rehearsal") or _enter(facts, run, MigrationStep.DEPLOY)
 
 
 def _deploy(facts: MigrationFacts, run: Run) -> MigrationPlan:
@@ -201,7 +209,7 @@ def _deploy(facts: MigrationFacts, run: Run) -> MigrationPlan:
     if facts.untouched or run.selector is None:
         return _fail(facts, run, failure)
     if run.may_restore:
-        return replace(_enter(facts, replace(run, error=failure), Step.RESTORE), step_failure=failure)
+        return replace(_enter(facts, replace(run, error=failure), MigrationStep.RESTORE), step_failure=failure)
     if facts.restores:
         note = "The backup was not restored, because the application was scaled up and may have written since."
         failure = _with_note(failure, note)
@@ -270,15 +278,15 @@ def _fail(facts: MigrationFacts, run: Run, failure: Failure) -> MigrationPlan:
 
 
 def _wind_up(facts: MigrationFacts, run: Run) -> MigrationPlan:
-    return _enter(facts, run, Step.START_APPLICATION) if run.selector is not None else _conclude(facts, run)
+    return _enter(facts, run, MigrationStep.START_APPLICATION) if run.selector is not None else _conclude(facts, run)
 
 
 def _conclude(facts: MigrationFacts, run: Run) -> MigrationPlan:
     history_unknown = run.restored or (run.error is not None and run.error.reason == INTERRUPTED)
-    return _enter(facts, run, Step.INSPECT) if history_unknown and not facts.own_tool else _finish(facts, run)
+    return _enter(facts, run, MigrationStep.INSPECT) if history_unknown and not facts.own_tool else _finish(facts, run)
 
 
-def _enter(facts: MigrationFacts, run: Run, step: Step) -> MigrationPlan:
+def _enter(facts: MigrationFacts, run: Run, step: MigrationStep) -> MigrationPlan:
     return _stay(replace(run, step=step, step_started_at=facts.now, created=False))
 
 
@@ -304,7 +312,7 @@ def _stay(run: Run, action: Action | None = None, detail: str = "") -> Migration
 
 def _wait_for_turn(facts: MigrationFacts, run: Run, *, beside_backups: bool) -> MigrationPlan | None:
     """A run queues before and after its check. It asks again before the deploy, since a long step lets restarts in."""
-    queued_at = run.started_at if run.step is Step.CHECK else None
+    queued_at = run.started_at if run.step is MigrationStep.CHECK else None
     own = Operation(MIGRATION, facts.name, queued_at, frozenset({BACKUP} if beside_backups else ()))
     if (holder := find_holder(own, facts.operations)) is None:
         return None

@@ -13,7 +13,7 @@ from typing import Any
 
 from matriarch.decide.jobs import Phase
 from matriarch.decide.major_upgrade.facts import STOPPED_STEPS
-from matriarch.decide.migration.facts import Step as MigrationStep
+from matriarch.decide.migration.facts import MigrationStep
 from matriarch.decide.operations.holder import (
     ALL,
     BACKUP,
@@ -32,7 +32,7 @@ from matriarch.decide.operations.holder import (
     Operation,
     OperationKind,
 )
-from matriarch.decide.restore.facts import Step as RestoreStep
+from matriarch.decide.restore.facts import RestoreStep
 from matriarch.decide.restore.live import is_live
 
 Object = Mapping[str, Any]

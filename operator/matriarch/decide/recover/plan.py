@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 from matriarch.common.errors import Refused
 from matriarch.decide.recover.diagnosis import Cluster, Diagnosis, Instance, Request, Scenario
 from matriarch.decide.recover.restore import restore_step
-from matriarch.decide.recover.steps import SPLIT_BRAIN, Action, Plan, Step
+from matriarch.decide.recover.steps import SPLIT_BRAIN, Action, Plan, RecoveryStep
 from matriarch.decide.site.plan import plan_failover
 
 _FAILOVER_BLOCKED = ("PrimaryMissing", "QuorumLost")
@@ -16,7 +16,7 @@ _FAILOVER_BLOCKED = ("PrimaryMissing", "QuorumLost")
 @dataclass(slots=True)
 class _Draft:
     findings: list[str] = field(default_factory=list)
-    steps: list[Step] = field(default_factory=list)
+    steps: list[RecoveryStep] = field(default_factory=list)
     warnings: list[str] = field(default_factory=list)
     follow_up: list[str] = field(default_factory=list)
 
@@ -116,8 +116,8 @@ def _restore(request: Request, diagnosis: Diagnosis, draft: _Draft) -> str:
     return step.subject
 
 
-def _reclone(instance: Instance) -> Step:
-    return Step(Action.RECLONE, instance.name, {"volumeUid": instance.volume_uid})
+def _reclone(instance: Instance) -> RecoveryStep:
+    return RecoveryStep(Action.RECLONE, instance.name, {"volumeUid": instance.volume_uid})
 
 
 def _corruption(request: Request, diagnosis: Diagnosis, cluster: Cluster, draft: _Draft) -> None:
@@ -129,13 +129,13 @@ def _corruption(request: Request, diagnosis: Diagnosis, cluster: Cluster, draft:
     wants_restore = request.before or request.copy_name or request.in_place or request.backup or request.restore_spec
     if damaged and primary_intact and cluster.available and not wants_restore:
         # The primary is checked first, because a replica may have the only good copy of another page.
-        draft.steps.append(Step(Action.VERIFY, request.cluster))
+        draft.steps.append(RecoveryStep(Action.VERIFY, request.cluster))
         for instance in damaged:
-            draft.steps += [_reclone(instance), Step(Action.AWAIT_READY, request.cluster)]
+            draft.steps += [_reclone(instance), RecoveryStep(Action.AWAIT_READY, request.cluster)]
         return
     target = _restore(request, diagnosis, draft)
     if not cluster.sqlite:  # a SQLite Restore runs its own integrity check
-        draft.steps.append(Step(Action.VERIFY, target))
+        draft.steps.append(RecoveryStep(Action.VERIFY, target))
 
 
 def _hardware(request: Request, diagnosis: Diagnosis, cluster: Cluster, draft: _Draft) -> None:
@@ -148,7 +148,7 @@ def _hardware(request: Request, diagnosis: Diagnosis, cluster: Cluster, draft: _
     if not failed:
         draft.findings.append("No node or volume is known to be lost. Name a failed instance with --instance.")
         if any(not instance.ready for instance in cluster.instances):  # the operator may be rebuilding it already
-            draft.steps.append(Step(Action.AWAIT_READY, name))
+            draft.steps.append(RecoveryStep(Action.AWAIT_READY, name))
         return
     survivors = [each for each in cluster.instances if each not in failed and each.promotable]
     if cluster.sqlite or not survivors:
@@ -160,15 +160,15 @@ def _hardware(request: Request, diagnosis: Diagnosis, cluster: Cluster, draft: _
     # Commits may wait for a replica, so the lost ones are rebuilt before the cluster is expected to accept writes.
     draft.steps += [_reclone(instance) for instance in failed]
     if not cluster.available:
-        draft.steps.append(Step(Action.AWAIT_PRIMARY, name))
-    draft.steps.append(Step(Action.AWAIT_READY, name))
+        draft.steps.append(RecoveryStep(Action.AWAIT_PRIMARY, name))
+    draft.steps.append(RecoveryStep(Action.AWAIT_READY, name))
     if any(instance.running for instance in failed):
         draft.warnings.append("Cordon a failing node first, or the new volume may be placed on it again.")
 
 
-def _replace_primary(name: str, cluster: Cluster, survivors: list[Instance], draft: _Draft) -> Step:
+def _replace_primary(name: str, cluster: Cluster, survivors: list[Instance], draft: _Draft) -> RecoveryStep:
     if cluster.available:
-        return Step(Action.SWITCH_OVER, cluster.leader)
+        return RecoveryStep(Action.SWITCH_OVER, cluster.leader)
     running = [instance for instance in survivors if instance.running]
     if cluster.ready_reason not in _FAILOVER_BLOCKED or not running:
         raise Refused(
@@ -180,7 +180,7 @@ def _replace_primary(name: str, cluster: Cluster, survivors: list[Instance], dra
     draft.warnings.append(SPLIT_BRAIN.format(cluster.leader))
     draft.warnings.append(f"Bringing back the node or volume of {cluster.leader} instead would lose no writes.")
     best = max(running, key=lambda instance: (instance.timeline, instance.lsn))
-    return Step(Action.FORCE_PROMOTION, best.name, {"epoch": cluster.epoch})
+    return RecoveryStep(Action.FORCE_PROMOTION, best.name, {"epoch": cluster.epoch})
 
 
 def _ransomware(request: Request, diagnosis: Diagnosis, draft: _Draft) -> None:
@@ -188,15 +188,17 @@ def _ransomware(request: Request, diagnosis: Diagnosis, draft: _Draft) -> None:
     cluster = diagnosis.cluster
     if request.before is None:
         raise Refused("Give --before TIME, the earliest time at which the attack may have begun.", reason="Usage")
-    draft.steps.append(Step(Action.KEEP_BACKUPS, name))
+    draft.steps.append(RecoveryStep(Action.KEEP_BACKUPS, name))
     if cluster is not None:
-        draft.steps += [Step(Action.SAVE_EVIDENCE, name), Step(Action.ISOLATE, name)]
+        draft.steps += [RecoveryStep(Action.SAVE_EVIDENCE, name), RecoveryStep(Action.ISOLATE, name)]
         draft.warnings.append(f"Pause any GitOps tool that manages {name}, or it will undo the isolation.")
     copy = _restore(request, diagnosis, draft)
     # The copy inherits the isolated spec, so the old passwords never open it.
-    draft.steps += [Step(Action.REPLACE_PASSWORDS, copy), Step(Action.VERIFY, copy)]
+    draft.steps += [RecoveryStep(Action.REPLACE_PASSWORDS, copy), RecoveryStep(Action.VERIFY, copy)]
     if cluster is not None:
-        draft.steps.append(Step(Action.ADMIT_CLIENTS, copy, cluster.client_access))
-        draft.steps.append(Step(Action.HIBERNATE, name))  # only now, because the restore needs its last WAL archived
+        draft.steps.append(RecoveryStep(Action.ADMIT_CLIENTS, copy, cluster.client_access))
+        draft.steps.append(
+            RecoveryStep(Action.HIBERNATE, name)
+        )  # only now, because the restore needs its last WAL archived
     draft.follow_up.append(f"Look for unknown roles, functions, event triggers and scheduled jobs in {copy}.")
     draft.follow_up.append("Change the stores' credentials. Keep the backup keys: all stored backups need them.")

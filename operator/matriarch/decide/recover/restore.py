@@ -8,13 +8,13 @@ from typing import Any
 
 from matriarch.common.errors import Refused
 from matriarch.decide.recover.diagnosis import Backup, Diagnosis, Request, Scenario
-from matriarch.decide.recover.steps import Action, Step
+from matriarch.decide.recover.steps import Action, RecoveryStep
 
 _CLUSTER_NAME = re.compile(r"[a-z]([-a-z0-9]{0,38}[a-z0-9])?")
 _FINISH_PRECISION = timedelta(seconds=1)  # a Backup's status has whole seconds
 
 
-def restore_step(request: Request, diagnosis: Diagnosis) -> Step:
+def restore_step(request: Request, diagnosis: Diagnosis) -> RecoveryStep:
     """Return the step that creates the Restore. Raise Refused if there is no usable backup or destination."""
     if diagnosis.cluster is not None and (parent := diagnosis.cluster.parent):
         raise Refused(
@@ -28,7 +28,7 @@ def restore_step(request: Request, diagnosis: Diagnosis) -> Step:
     spec["target"] = {**spec.get("target", {}), "cluster": target}
     if request.in_place:
         spec["inPlace"] = {"confirm": target}
-    return Step(Action.RESTORE, target, {"name": f"{target}-{diagnosis.now:%Y%m%d-%H%M%S}", "spec": spec})
+    return RecoveryStep(Action.RESTORE, target, {"name": f"{target}-{diagnosis.now:%Y%m%d-%H%M%S}", "spec": spec})
 
 
 def _destination(request: Request, diagnosis: Diagnosis) -> str:

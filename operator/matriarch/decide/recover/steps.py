@@ -58,7 +58,7 @@ SPLIT_BRAIN = "Make sure that {0} has stopped. If it is only unreachable, whatev
 
 
 @dataclass(frozen=True, slots=True)
-class Step:
+class RecoveryStep:
     action: Action
     subject: str
     """The cluster or the instance that the step acts on."""
@@ -72,7 +72,7 @@ class Step:
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Plan:
     findings: tuple[str, ...]
-    steps: tuple[Step, ...]
+    steps: tuple[RecoveryStep, ...]
     serving_cluster: str
     """The cluster that clients use afterwards."""
     since: datetime

@@ -11,7 +11,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from datetime import timedelta
 
-from matriarch.decide.restore.facts import RestoreFacts, RestorePlan, Step, StepState
+from matriarch.decide.restore.facts import RestoreFacts, RestorePlan, RestoreStep, StepState
 from matriarch.decide.restore.steps import done, failed, in_progress, late
 from matriarch.decide.verdict import Verdict
 
@@ -24,15 +24,15 @@ GATE_TIMEOUT = timedelta(minutes=5)
 POLL_INTERVAL = timedelta(seconds=2)
 
 
-def refuses_clients(steps: Mapping[Step, StepState]) -> bool:
+def refuses_clients(steps: Mapping[RestoreStep, StepState]) -> bool:
     """Return whether a Restore with these step states requires clients to be refused."""
     begun = (StepState.RUNNING, StepState.DONE)
-    return steps.get(Step.CLOSE) in begun and steps.get(Step.OPEN) not in begun
+    return steps.get(RestoreStep.CLOSE) in begun and steps.get(RestoreStep.OPEN) not in begun
 
 
 def stop_application(facts: RestoreFacts) -> RestorePlan:
     """Scale the selected workloads to zero, and wait until their Pods have terminated."""
-    step = Step.STOP_APPLICATION
+    step = RestoreStep.STOP_APPLICATION
     runs = tuple(w for w in facts.workloads if w.replicas > 0)
     ends = tuple(w for w in facts.workloads if w.stopped_by == facts.uid and w.there)
     if not runs and not ends:
@@ -54,7 +54,7 @@ def close(facts: RestoreFacts) -> RestorePlan:
     A replica that is being cloned, or follows no primary, has no open connection gate to close. Once instructed, it
     does not open one.
     """
-    step = Step.CLOSE
+    step = RestoreStep.CLOSE
     if facts.skip_safety:  # a cluster that cannot be backed up may not answer, and no backup could miss a write
         return done(facts, step)
     verdict = _letting_in(facts)
@@ -107,18 +107,18 @@ def open_again(facts: RestoreFacts) -> RestorePlan:
     found = facts.client_access.get(holder)
     opened = found is not None and found.lets_in and not found.requested_by
     if opened or late(facts, GATE_TIMEOUT):
-        return done(facts, Step.OPEN)
+        return done(facts, RestoreStep.OPEN)
     verdict = Verdict.working("OpeningDoor", f"Waiting for {holder or facts.target_name} to accept clients.")
-    return in_progress(facts, Step.OPEN, verdict, again=POLL_INTERVAL)
+    return in_progress(facts, RestoreStep.OPEN, verdict, again=POLL_INTERVAL)
 
 
 def start_application(facts: RestoreFacts) -> RestorePlan:
     """Scale the workloads that this Restore stopped back to their previous replica counts."""
     stopped = tuple(w for w in facts.workloads if w.stopped_by == facts.uid)
     if not stopped:
-        return done(facts, Step.START_APPLICATION)
+        return done(facts, RestoreStep.START_APPLICATION)
     verdict = Verdict.working("StartingApplication", "The application is being started again.")
-    return in_progress(facts, Step.START_APPLICATION, verdict, start=True, again=POLL_INTERVAL)
+    return in_progress(facts, RestoreStep.START_APPLICATION, verdict, start=True, again=POLL_INTERVAL)
 
 
 def nothing_selected(facts: RestoreFacts) -> Verdict | None:

@@ -35,7 +35,7 @@ class Mode(StrEnum):
         return self in (Mode.IN_PLACE, Mode.REPLACE)
 
 
-class Step(StrEnum):
+class RestoreStep(StrEnum):
     """The steps of a Restore. `STEPS` gives the sequence for each mode."""
 
     CHECK = "check"
@@ -64,32 +64,39 @@ class Step(StrEnum):
     UNDO = "undo"
 
 
-STEPS: Mapping[Mode, tuple[Step, ...]] = {
-    Mode.NEW: (Step.CHECK, Step.VERIFY, Step.CREATE, Step.READY, Step.RESTORE),
-    Mode.TABLES: (Step.CHECK, Step.VERIFY, Step.TABLES),
-    Mode.UNDO: (Step.CHECK, Step.UNDO),
+STEPS: Mapping[Mode, tuple[RestoreStep, ...]] = {
+    Mode.NEW: (RestoreStep.CHECK, RestoreStep.VERIFY, RestoreStep.CREATE, RestoreStep.READY, RestoreStep.RESTORE),
+    Mode.TABLES: (RestoreStep.CHECK, RestoreStep.VERIFY, RestoreStep.TABLES),
+    Mode.UNDO: (RestoreStep.CHECK, RestoreStep.UNDO),
     Mode.IN_PLACE: (
-        Step.CHECK,
-        Step.VERIFY,
-        Step.STOP_APPLICATION,
-        Step.CLOSE,
-        Step.SAFETY,
-        Step.RESTORE,
-        Step.OPEN,
-        Step.START_APPLICATION,
+        RestoreStep.CHECK,
+        RestoreStep.VERIFY,
+        RestoreStep.STOP_APPLICATION,
+        RestoreStep.CLOSE,
+        RestoreStep.SAFETY,
+        RestoreStep.RESTORE,
+        RestoreStep.OPEN,
+        RestoreStep.START_APPLICATION,
     ),
-    Mode.RECOVER: (Step.CHECK, Step.VERIFY, Step.CREATE, Step.PREPARE, Step.RESTORE, Step.START),
+    Mode.RECOVER: (
+        RestoreStep.CHECK,
+        RestoreStep.VERIFY,
+        RestoreStep.CREATE,
+        RestoreStep.PREPARE,
+        RestoreStep.RESTORE,
+        RestoreStep.START,
+    ),
     Mode.REPLACE: (
-        Step.CHECK,
-        Step.VERIFY,
-        Step.STOP_APPLICATION,
-        Step.CLOSE,
-        Step.SAFETY,
-        Step.STOP,
-        Step.RESTORE,
-        Step.START,
-        Step.OPEN,
-        Step.START_APPLICATION,
+        RestoreStep.CHECK,
+        RestoreStep.VERIFY,
+        RestoreStep.STOP_APPLICATION,
+        RestoreStep.CLOSE,
+        RestoreStep.SAFETY,
+        RestoreStep.STOP,
+        RestoreStep.RESTORE,
+        RestoreStep.START,
+        RestoreStep.OPEN,
+        RestoreStep.START_APPLICATION,
     ),
 }
 
@@ -211,7 +218,7 @@ class RestoreFacts:
     confirmation: str | None
     target_name: str
     phase: Phase | None
-    steps: Mapping[Step, StepState]
+    steps: Mapping[RestoreStep, StepState]
     step_started: datetime | None
     """When the current step started."""
     source: Verdict | None
@@ -277,8 +284,8 @@ class RestorePlan:
 
     phase: Phase
     verdict: Verdict
-    steps: Mapping[Step, StepState]
-    step: Step | None = None
+    steps: Mapping[RestoreStep, StepState]
+    step: RestoreStep | None = None
     """The current step."""
     message: str = ""
     """The message for the current step."""
@@ -289,7 +296,7 @@ class RestorePlan:
     job_noted: bool = False
     create_cluster: bool = False
     create_safety: bool = False
-    make_job: Step | None = None
+    make_job: RestoreStep | None = None
     resume_job: bool = False
     suspend: str = ""
     """Put a hold on the running cluster, so that the data can be replaced on this instance's volume."""

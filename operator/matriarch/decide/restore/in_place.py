@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from datetime import timedelta
 
-from matriarch.decide.restore.facts import HoldFacts, Mode, RestoreFacts, RestorePlan, Step
+from matriarch.decide.restore.facts import HoldFacts, Mode, RestoreFacts, RestorePlan, RestoreStep
 from matriarch.decide.restore.steps import (
     READY_WITHIN,
     done,
@@ -43,20 +43,20 @@ def stop(facts: RestoreFacts) -> RestorePlan:
     if hold is None or not hold.system:
         if overdue:
             message = f"The Lease {name} is gone or cannot be read. {unchanged(facts)}"
-            return failed(facts, Step.STOP, "LeaseUnreadable", message)
+            return failed(facts, RestoreStep.STOP, "LeaseUnreadable", message)
         verdict = Verdict.working("LeaseUnreadable", f"Waiting for the Lease {name}, which cannot be read now.")
-        return in_progress(facts, Step.STOP, verdict, again=POLL_INTERVAL)
+        return in_progress(facts, RestoreStep.STOP, verdict, again=POLL_INTERVAL)
     if hold.restore not in (None, facts.uid) and not hold.lost:
         message = f"Another Restore has suspended {name}. {unchanged(facts)}"
         if hold.lifted:
             message = f"{name} is starting on the data from another Restore: create a new Restore when it is available."
-        return failed(facts, Step.STOP, "AnotherRestore", message)
+        return failed(facts, RestoreStep.STOP, "AnotherRestore", message)
     if hold.restore != facts.uid:
         if not hold.volume:
             message = f"The target volume, that of {hold.instance}, is gone or being deleted. {unchanged(facts)}"
-            return failed(facts, Step.STOP, "NoVolume", message)
+            return failed(facts, RestoreStep.STOP, "NoVolume", message)
         if facts.room is not None and facts.room < facts.size:  # it has shrunk since the check, or was unknown then
-            return failed(facts, Step.STOP, "NoRoom", _too_full(facts, hold, facts.room, facts.size))
+            return failed(facts, RestoreStep.STOP, "NoRoom", _too_full(facts, hold, facts.room, facts.size))
         if facts.unaware:
             message = (
                 f"The agents of {', '.join(facts.unaware)} do not answer or are too old for an in-place "
@@ -64,21 +64,21 @@ def stop(facts: RestoreFacts) -> RestorePlan:
             )
             if overdue:
                 message = f"{message} Update their Pods to the current image. {unchanged(facts)}"
-                return failed(facts, Step.STOP, "AgentsNotReady", message)
-            return in_progress(facts, Step.STOP, Verdict.working("AgentsNotReady", message), again=POLL_INTERVAL)
+                return failed(facts, RestoreStep.STOP, "AgentsNotReady", message)
+            return in_progress(facts, RestoreStep.STOP, Verdict.working("AgentsNotReady", message), again=POLL_INTERVAL)
         verdict = Verdict.working("Stopping", f"DatabaseCluster {name} is being stopped.")
-        return in_progress(facts, Step.STOP, verdict, suspend=hold.instance, again=POLL_INTERVAL)
+        return in_progress(facts, RestoreStep.STOP, verdict, suspend=hold.instance, again=POLL_INTERVAL)
     if not facts.pods:
-        return done(facts, Step.STOP)
+        return done(facts, RestoreStep.STOP)
     since = facts.stopping_since
     if (since is not None and facts.now - since > STOP_WITHIN) or late(facts, LONGEST):
         message = (
             f"{', '.join(facts.pods)} did not stop within {STOP_WITHIN // timedelta(minutes=1)} minutes and "
             f"may still be writing. {unchanged(facts)}"
         )
-        return failed(facts, Step.STOP, "InstancesDoNotStop", message)
+        return failed(facts, RestoreStep.STOP, "InstancesDoNotStop", message)
     verdict = Verdict.working("Stopping", f"Waiting for {', '.join(facts.pods)} to stop.")
-    return in_progress(facts, Step.STOP, verdict, again=POLL_INTERVAL)
+    return in_progress(facts, RestoreStep.STOP, verdict, again=POLL_INTERVAL)
 
 
 def check_free_space(facts: RestoreFacts) -> RestorePlan | None:
@@ -94,14 +94,14 @@ def check_free_space(facts: RestoreFacts) -> RestorePlan | None:
     if facts.room >= result.least:
         return None
     if facts.mode is Mode.REPLACE:
-        return failed(facts, Step.VERIFY, "NoRoom", _too_full(facts, hold, facts.room, result.least))
+        return failed(facts, RestoreStep.VERIFY, "NoRoom", _too_full(facts, hold, facts.room, result.least))
     message = (
         f"The volume of {hold.instance} has {_mib(facts.room)} MiB free, but the backup needs at least "
         f"{_mib(result.least)} MiB in addition to the current data. Raise spec.storage.size or drop any "
         "database matriarch_restore_… that an earlier Restore left, then create a new Restore; or restore "
         "into a new cluster. Nothing was changed."
     )
-    return failed(facts, Step.VERIFY, "NoRoom", message)
+    return failed(facts, RestoreStep.VERIFY, "NoRoom", message)
 
 
 def _too_full(facts: RestoreFacts, hold: HoldFacts, free_bytes: int, needed: int) -> str:
@@ -116,7 +116,7 @@ def check_blocked(facts: RestoreFacts) -> RestorePlan | None:
     """Fail the Restore if the Lease no longer keeps the cluster stopped, or if its Job cannot start."""
     hold = facts.hold
     if hold is not None and hold.system and hold.restore != facts.uid:
-        return _hold_lost(facts, hold, Step.RESTORE)
+        return _hold_lost(facts, hold, RestoreStep.RESTORE)
     return check_job_start(facts)
 
 
@@ -128,10 +128,12 @@ def check_job_start(facts: RestoreFacts) -> RestorePlan | None:
     if job.state is not WaitState.NOT_STARTED:
         return None
     outcome = unknown_outcome_message(facts) if facts.mode is Mode.IN_PLACE and facts.work.began else unchanged(facts)
-    return failed(facts, Step.RESTORE, job.reason, f"{job.message} Clients cannot connect while it waits. {outcome}")
+    return failed(
+        facts, RestoreStep.RESTORE, job.reason, f"{job.message} Clients cannot connect while it waits. {outcome}"
+    )
 
 
-def _hold_lost(facts: RestoreFacts, hold: HoldFacts, step: Step) -> RestorePlan:
+def _hold_lost(facts: RestoreFacts, hold: HoldFacts, step: RestoreStep) -> RestorePlan:
     message = (
         f"The Lease {facts.target_name} no longer waits for this Restore, and names database system "
         f"{hold.system}. {unchanged(facts)} Create a new Restore."
@@ -145,22 +147,22 @@ def start(facts: RestoreFacts) -> RestorePlan:
     name = facts.target_name
     target = facts.target
     counts = hold is not None and ((hold.restore == facts.uid and hold.lifted) or hold.system == facts.system)
-    if (lost := target_lost(facts, Step.START)) is not None:
+    if (lost := target_lost(facts, RestoreStep.START)) is not None:
         if not counts:
             return lost
         message = (
             f"DatabaseCluster {name} was deleted after it switched to the restored data. If its volumes were "
             "kept, a new cluster with the same name starts on that data."
         )
-        return failed(facts, Step.START, "TargetDeleted", message)
+        return failed(facts, RestoreStep.START, "TargetDeleted", message)
     assert target is not None
     verdict = Verdict.working("WaitingForCluster", f"DatabaseCluster {name} is starting on the restored data.")
     if hold is not None and hold.restore == facts.uid and not hold.lifted:
-        return in_progress(facts, Step.START, verdict, lift=True, again=POLL_INTERVAL)
+        return in_progress(facts, RestoreStep.START, verdict, lift=True, again=POLL_INTERVAL)
     if hold is not None and hold.system and hold.restore != facts.uid and hold.system != facts.system:
-        return _hold_lost(facts, hold, Step.START)
+        return _hold_lost(facts, hold, RestoreStep.START)
     if target.ready and target.system == facts.system:
-        return done(facts, Step.START)
+        return done(facts, RestoreStep.START)
     limit = starts_within(facts)
     if late(facts, limit):
         message = (
@@ -168,8 +170,8 @@ def start(facts: RestoreFacts) -> RestorePlan:
             f"{limit // timedelta(minutes=1)} minutes; see `kubectl describe dbc {name}`. It keeps trying to "
             "start, and the replaced data is kept on its volume."
         )
-        return failed(facts, Step.START, "ClusterNotReady", message)
-    return in_progress(facts, Step.START, verdict, again=POLL_INTERVAL)
+        return failed(facts, RestoreStep.START, "ClusterNotReady", message)
+    return in_progress(facts, RestoreStep.START, verdict, again=POLL_INTERVAL)
 
 
 def starts_within(facts: RestoreFacts) -> timedelta:

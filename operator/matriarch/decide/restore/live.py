@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from matriarch.decide.restore.facts import RestoreFacts, RestorePlan, Step
+from matriarch.decide.restore.facts import RestoreFacts, RestorePlan, RestoreStep
 from matriarch.decide.restore.steps import failed, plan_job_step, target_lost
 from matriarch.decide.verdict import Verdict
 
@@ -23,10 +23,10 @@ def check_target(facts: RestoreFacts) -> Verdict | None:
     return None
 
 
-def plan_job(facts: RestoreFacts, step: Step) -> RestorePlan:
+def plan_job(facts: RestoreFacts, step: RestoreStep) -> RestorePlan:
     if (lost := target_lost(facts, step)) is not None:
         return lost
-    if step is Step.TABLES:  # a second Job recognizes the copies of the first
+    if step is RestoreStep.TABLES:  # a second Job recognizes the copies of the first
         plan = plan_job_step(facts, step, "table restore", after="The live tables are unchanged.", repeatable=True)
     else:
         plan = plan_job_step(facts, step, "undo", after="", repeatable=False)

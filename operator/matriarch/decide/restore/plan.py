@@ -33,7 +33,7 @@ from matriarch.decide.operations.holder import (
     waiting_for,
 )
 from matriarch.decide.restore import application, in_place, live
-from matriarch.decide.restore.facts import STEPS, Mode, RestoreFacts, RestorePlan, Step, StepState
+from matriarch.decide.restore.facts import STEPS, Mode, RestoreFacts, RestorePlan, RestoreStep, StepState
 from matriarch.decide.restore.steps import (
     READY_WITHIN,
     complete,
@@ -49,7 +49,15 @@ from matriarch.decide.sqlite import restore as sqlite_restore
 from matriarch.decide.verdict import Readiness, Verdict
 from matriarch.decide.waits import WaitState, await_backup, await_job
 
-_NEED_TARGET = (Step.READY, Step.STOP_APPLICATION, Step.CLOSE, Step.SAFETY, Step.RESTORE, Step.PREPARE, Step.STOP)
+_NEED_TARGET = (
+    RestoreStep.READY,
+    RestoreStep.STOP_APPLICATION,
+    RestoreStep.CLOSE,
+    RestoreStep.SAFETY,
+    RestoreStep.RESTORE,
+    RestoreStep.PREPARE,
+    RestoreStep.STOP,
+)
 
 
 def plan_restore(facts: RestoreFacts) -> RestorePlan:
@@ -66,42 +74,42 @@ def plan_restore(facts: RestoreFacts) -> RestorePlan:
     match step:
         case None:
             return complete(facts)
-        case Step.CHECK:
+        case RestoreStep.CHECK:
             return _check(facts)
-        case Step.VERIFY:
+        case RestoreStep.VERIFY:
             return _verify(facts)
-        case Step.CREATE:
+        case RestoreStep.CREATE:
             return _create(facts)
-        case Step.READY:
+        case RestoreStep.READY:
             return _ready(facts)
-        case Step.STOP_APPLICATION:
+        case RestoreStep.STOP_APPLICATION:
             return application.stop_application(facts)
-        case Step.CLOSE if facts.safety is not None and not facts.skip_safety:
+        case RestoreStep.CLOSE if facts.safety is not None and not facts.skip_safety:
             return failed(
                 facts,
-                Step.CLOSE,
+                RestoreStep.CLOSE,
                 "SafetyBackupFailed",
                 f"Backup {facts.safety_name} already exists, but was not created by this Restore. Clients can "
                 "still write, so it would lack their latest writes. Nothing was changed; create a new "
                 "Restore.",
             )
-        case Step.CLOSE:
+        case RestoreStep.CLOSE:
             return application.close(facts)
-        case Step.SAFETY:
+        case RestoreStep.SAFETY:
             return _safety(facts)
-        case Step.RESTORE:
+        case RestoreStep.RESTORE:
             return _restore(facts)
-        case Step.TABLES | Step.UNDO:
+        case RestoreStep.TABLES | RestoreStep.UNDO:
             return live.plan_job(facts, step)
-        case Step.PREPARE:
+        case RestoreStep.PREPARE:
             return _prepare(facts)
-        case Step.STOP:
+        case RestoreStep.STOP:
             return in_place.stop(facts)
-        case Step.START:
+        case RestoreStep.START:
             return in_place.start(facts) if facts.mode is Mode.REPLACE else _start(facts)
-        case Step.OPEN:
+        case RestoreStep.OPEN:
             return application.open_again(facts)
-        case Step.START_APPLICATION:
+        case RestoreStep.START_APPLICATION:
             return application.start_application(facts)
 
 
@@ -109,15 +117,15 @@ def _check(facts: RestoreFacts) -> RestorePlan:
     verdict = _refusal(facts) or _obstacle(facts)
     if verdict is None:
         target = facts.target.uid if (facts.mode.in_place or facts.mode.is_live) and facts.target else None
-        return done(facts, Step.CHECK, note_target=target)
+        return done(facts, RestoreStep.CHECK, note_target=target)
     since = facts.created
     # Count from the backup's last progress, so that a failover that interrupts or ends a long backup does not fail the
     # Restore either.
     if verdict.reason in ("BackupInProgress", "BackupNotComplete", "ClusterNotReady") and facts.busy_heard is not None:
         since = max(since, min(facts.busy_heard, facts.now))
     if verdict.standing is Readiness.STALLED or facts.now - since > START_WITHIN:
-        return failed(facts, Step.CHECK, verdict.reason, verdict.message)
-    return in_progress(facts, Step.CHECK, verdict, phase=Phase.PENDING)
+        return failed(facts, RestoreStep.CHECK, verdict.reason, verdict.message)
+    return in_progress(facts, RestoreStep.CHECK, verdict, phase=Phase.PENDING)
 
 
 def _refusal(facts: RestoreFacts) -> Verdict | None:
@@ -212,47 +220,51 @@ def _queued(facts: RestoreFacts) -> Verdict | None:
 def _verify(facts: RestoreFacts) -> RestorePlan:
     nothing = "Nothing was changed."
     if unfit := facts.other_version or facts.missing_database:  # without a Backup resource, only the check finds these
-        return failed(facts, Step.VERIFY, unfit.reason, unfit.message)
+        return failed(facts, RestoreStep.VERIFY, unfit.reason, unfit.message)
     if facts.unsettled is not None and facts.source is None and facts.work.job is None and not facts.work.noted:
-        return in_progress(facts, Step.VERIFY, facts.unsettled, jobs_made=facts.work.made, again=timedelta(seconds=2))
+        return in_progress(
+            facts, RestoreStep.VERIFY, facts.unsettled, jobs_made=facts.work.made, again=timedelta(seconds=2)
+        )
     # Clients are still served, so only a Pod that is pending counts, and not the time without one.
     job = await_job(facts.work.job, None, "Job", facts.now, start_within=in_place.STOP_WITHIN, active_at=facts.now)
     if facts.mode.in_place and job.state is WaitState.NOT_STARTED:
-        return failed(facts, Step.VERIFY, job.reason, f"The backup could not be checked. {job.message} {nothing}")
-    checked = plan_job_step(facts, Step.VERIFY, "backup check", after=nothing, repeatable=True)
+        return failed(
+            facts, RestoreStep.VERIFY, job.reason, f"The backup could not be checked. {job.message} {nothing}"
+        )
+    checked = plan_job_step(facts, RestoreStep.VERIFY, "backup check", after=nothing, repeatable=True)
     return in_place.check_free_space(facts) or checked
 
 
 def _create(facts: RestoreFacts) -> RestorePlan:
     if facts.target is None:
         verdict = Verdict.working("CreatingCluster", f"DatabaseCluster {facts.target_name} is being created.")
-        return in_progress(facts, Step.CREATE, verdict, create_cluster=True, again=timedelta(seconds=2))
+        return in_progress(facts, RestoreStep.CREATE, verdict, create_cluster=True, again=timedelta(seconds=2))
     if facts.target.made_by != facts.uid:
         return failed(
             facts,
-            Step.CREATE,
+            RestoreStep.CREATE,
             "TargetExists",
             f"DatabaseCluster {facts.target_name} was created in the meantime, but not by this Restore. It "
             "was not modified; create a new Restore into another name.",
         )
-    return done(facts, Step.CREATE, note_target=facts.target.uid)
+    return done(facts, RestoreStep.CREATE, note_target=facts.target.uid)
 
 
 def _ready(facts: RestoreFacts) -> RestorePlan:
     assert facts.target is not None
     if facts.target.ready:
-        return done(facts, Step.READY)
+        return done(facts, RestoreStep.READY)
     if late(facts, READY_WITHIN):
         return failed(
             facts,
-            Step.READY,
+            RestoreStep.READY,
             "ClusterNotReady",
             f"DatabaseCluster {facts.target_name} was created but did not become ready within "
             f"{READY_WITHIN // timedelta(minutes=1)} minutes; see `kubectl describe dbc {facts.target_name}`. "
             "It is empty: delete it and create a new Restore.",
         )
     verdict = Verdict.working("WaitingForCluster", f"DatabaseCluster {facts.target_name} is starting.")
-    return in_progress(facts, Step.READY, verdict, again=timedelta(seconds=5))
+    return in_progress(facts, RestoreStep.READY, verdict, again=timedelta(seconds=5))
 
 
 def _safety(facts: RestoreFacts) -> RestorePlan:
@@ -261,19 +273,19 @@ def _safety(facts: RestoreFacts) -> RestorePlan:
         f"Taking Backup {facts.safety_name} of the data that will be replaced.",
     )
     if facts.skip_safety:
-        return done(facts, Step.SAFETY)
+        return done(facts, RestoreStep.SAFETY)
     if facts.safety is None:
-        return in_progress(facts, Step.SAFETY, verdict, create_safety=True, again=timedelta(seconds=5))
+        return in_progress(facts, RestoreStep.SAFETY, verdict, create_safety=True, again=timedelta(seconds=5))
     backup = await_backup(facts.safety)
     remark = suspect(facts)
     if backup.state is WaitState.SUCCEEDED or remark:
-        return done(facts, Step.SAFETY, remark=remark)
+        return done(facts, RestoreStep.SAFETY, remark=remark)
     if backup.state is WaitState.FAILED:
         message = (
             f"There is no safety backup ({backup.reason}). {backup.message} Nothing was changed; the cluster serves "
             "its data as before."
         )
-        return failed(facts, Step.SAFETY, "SafetyBackupFailed", message)
+        return failed(facts, RestoreStep.SAFETY, "SafetyBackupFailed", message)
     worked = facts.safety.progress_at  # a Pod that is evicted after hours of work gets time to find another node
     idle = worked is None or facts.now - worked > in_place.STOP_WITHIN
     if facts.safety.waiting and idle and late(facts, in_place.STOP_WITHIN):
@@ -283,8 +295,8 @@ def _safety(facts: RestoreFacts) -> RestorePlan:
             f"refused while it waits. {facts.safety.waiting} Nothing was changed; the cluster serves its data "
             "as before."
         )
-        return failed(facts, Step.SAFETY, "SafetyBackupFailed", message)
-    return in_progress(facts, Step.SAFETY, verdict)
+        return failed(facts, RestoreStep.SAFETY, "SafetyBackupFailed", message)
+    return in_progress(facts, RestoreStep.SAFETY, verdict)
 
 
 def _prepare(facts: RestoreFacts) -> RestorePlan:
@@ -295,24 +307,24 @@ def _prepare(facts: RestoreFacts) -> RestorePlan:
             f"The Lease {name} is not waiting for this Restore, so the cluster may hold other data. Nothing "
             f"was written; delete DatabaseCluster {name} if it is not needed, and restore into another name."
         )
-        return failed(facts, Step.PREPARE, "TargetHasData", message)
+        return failed(facts, RestoreStep.PREPARE, "TargetHasData", message)
     if hold is not None and hold.volume:
-        return done(facts, Step.PREPARE)
+        return done(facts, RestoreStep.PREPARE)
     if late(facts, READY_WITHIN):
         return failed(
             facts,
-            Step.PREPARE,
+            RestoreStep.PREPARE,
             "ClusterNotReady",
             f"DatabaseCluster {name} was created but got no volume within "
             f"{READY_WITHIN // timedelta(minutes=1)} minutes; see `kubectl describe dbc {name}`. "
             f"{_held(facts)}",
         )
     verdict = Verdict.working("WaitingForVolume", f"The first volume of {name} is being created.")
-    return in_progress(facts, Step.PREPARE, verdict, again=timedelta(seconds=2))
+    return in_progress(facts, RestoreStep.PREPARE, verdict, again=timedelta(seconds=2))
 
 
 def _start(facts: RestoreFacts) -> RestorePlan:
-    if (lost := target_lost(facts, Step.START)) is not None:
+    if (lost := target_lost(facts, RestoreStep.START)) is not None:
         return lost
     hold = facts.hold
     name = facts.target_name
@@ -320,15 +332,15 @@ def _start(facts: RestoreFacts) -> RestorePlan:
     assert target is not None
     verdict = Verdict.working("WaitingForCluster", f"DatabaseCluster {name} is starting on the restored data.")
     if hold is not None and hold.restore == facts.uid and not hold.lifted:
-        return in_progress(facts, Step.START, verdict, lift=True, again=timedelta(seconds=2))
+        return in_progress(facts, RestoreStep.START, verdict, lift=True, again=timedelta(seconds=2))
     if target.ready and target.system == facts.system:
-        return done(facts, Step.START)
+        return done(facts, RestoreStep.START)
     if target.ready:
         message = (
             f"DatabaseCluster {name} serves database system {target.system}, but this Restore produced "
             f"{facts.system}. Do not use the cluster until you know where its data came from."
         )
-        return failed(facts, Step.START, "AnotherDatabase", message)
+        return failed(facts, RestoreStep.START, "AnotherDatabase", message)
     limit = in_place.starts_within(facts)
     if late(facts, limit):
         message = (
@@ -336,8 +348,8 @@ def _start(facts: RestoreFacts) -> RestorePlan:
             f"{limit // timedelta(minutes=1)} minutes; see `kubectl describe dbc {name}`. It keeps trying to "
             "start."
         )
-        return failed(facts, Step.START, "ClusterNotReady", message)
-    return in_progress(facts, Step.START, verdict, again=timedelta(seconds=5))
+        return failed(facts, RestoreStep.START, "ClusterNotReady", message)
+    return in_progress(facts, RestoreStep.START, verdict, again=timedelta(seconds=5))
 
 
 def _held(facts: RestoreFacts) -> str:
@@ -349,11 +361,11 @@ def _held(facts: RestoreFacts) -> str:
 
 def _restore(facts: RestoreFacts) -> RestorePlan:
     if facts.mode is Mode.RECOVER:
-        return plan_job_step(facts, Step.RESTORE, "recovery", after=_held(facts), repeatable=True)
+        return plan_job_step(facts, RestoreStep.RESTORE, "recovery", after=_held(facts), repeatable=True)
     if facts.mode is Mode.REPLACE:
         if (hindered := in_place.check_blocked(facts)) is not None:
             return hindered
-        return plan_job_step(facts, Step.RESTORE, "recovery", after=in_place.unchanged(facts), repeatable=True)
+        return plan_job_step(facts, RestoreStep.RESTORE, "recovery", after=in_place.unchanged(facts), repeatable=True)
     if facts.mode is Mode.NEW:
         after = (
             f"DatabaseCluster {facts.target_name} exists without the restored data: delete it and create a new Restore."
@@ -365,4 +377,4 @@ def _restore(facts: RestoreFacts) -> RestorePlan:
         )
         if (plan := in_place.check_job_start(facts)) is not None:
             return plan
-    return plan_job_step(facts, Step.RESTORE, "restore", after=after, repeatable=False)
+    return plan_job_step(facts, RestoreStep.RESTORE, "restore", after=after, repeatable=False)

@@ -7,7 +7,7 @@ from datetime import timedelta
 
 from matriarch.common.reasons import Reason
 from matriarch.decide.jobs import MAX_JOBS, REQUEUE_DELAY, Phase
-from matriarch.decide.restore.facts import STEPS, Mode, RestoreFacts, RestorePlan, Step, StepState, Workload
+from matriarch.decide.restore.facts import STEPS, Mode, RestoreFacts, RestorePlan, RestoreStep, StepState, Workload
 from matriarch.decide.verdict import Verdict
 from matriarch.decide.waits import WaitState, await_job, delay_verdict
 
@@ -22,7 +22,7 @@ def late(facts: RestoreFacts, limit: timedelta) -> bool:
     return facts.step_started is not None and facts.now - facts.step_started > limit
 
 
-def target_lost(facts: RestoreFacts, step: Step) -> RestorePlan | None:
+def target_lost(facts: RestoreFacts, step: RestoreStep) -> RestorePlan | None:
     """Fail the Restore if its cluster was deleted or recreated, so that it never writes to another cluster."""
     if facts.target is not None and facts.target.uid == facts.target_uid and not facts.target.deleting:
         return None
@@ -45,11 +45,11 @@ def unknown_outcome_message(facts: RestoreFacts) -> str:
     )
 
 
-def plan_job_step(facts: RestoreFacts, step: Step, what: str, *, after: str, repeatable: bool) -> RestorePlan:
+def plan_job_step(facts: RestoreFacts, step: RestoreStep, what: str, *, after: str, repeatable: bool) -> RestorePlan:
     """Plan a step that one Job carries out. `repeatable` means that running the Job a second time is harmless."""
     work = facts.work
     job = facts.work.job
-    reason = "Verifying" if step is Step.VERIFY else "Restoring"
+    reason = "Verifying" if step is RestoreStep.VERIFY else "Restoring"
     working = Verdict.working(reason, f"The {what} Job is running.")
     if work.result is not None and work.result.ok and work.noted:
         return done(facts, step)
@@ -131,7 +131,7 @@ def complete(facts: RestoreFacts) -> RestorePlan:
     )
 
 
-def done(facts: RestoreFacts, step: Step, note_target: str | None = None, remark: str = "") -> RestorePlan:
+def done(facts: RestoreFacts, step: RestoreStep, note_target: str | None = None, remark: str = "") -> RestorePlan:
     steps = {**facts.steps, step: StepState.DONE}
     following = next((s for s in STEPS[facts.mode] if steps.get(s) is not StepState.DONE), None)
     if following is not None:
@@ -151,13 +151,13 @@ def done(facts: RestoreFacts, step: Step, note_target: str | None = None, remark
 
 def in_progress(
     facts: RestoreFacts,
-    step: Step,
+    step: RestoreStep,
     verdict: Verdict,
     *,
     phase: Phase = Phase.RUNNING,
     create_cluster: bool = False,
     create_safety: bool = False,
-    make_job: Step | None = None,
+    make_job: RestoreStep | None = None,
     resume_job: bool = False,
     suspend: str = "",
     lift: bool = False,
@@ -188,7 +188,7 @@ def in_progress(
     )
 
 
-def failed(facts: RestoreFacts, step: Step, reason: str, message: str) -> RestorePlan:
+def failed(facts: RestoreFacts, step: RestoreStep, reason: str, message: str) -> RestorePlan:
     return RestorePlan(
         phase=Phase.FAILED,
         verdict=Verdict.stalled(reason, message),

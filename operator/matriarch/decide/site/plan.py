@@ -9,7 +9,7 @@ from typing import Any
 
 from matriarch.common.errors import Refused
 from matriarch.decide.recover.diagnosis import Cluster, Diagnosis, Peer, Request
-from matriarch.decide.recover.steps import SPLIT_BRAIN, Action, Plan, Step
+from matriarch.decide.recover.steps import SPLIT_BRAIN, Action, Plan, RecoveryStep
 
 _SERVICE_NAME = re.compile(r"[a-z]([-a-z0-9]{0,61}[a-z0-9])?")
 _DNS_NAME = re.compile(r"([a-z0-9]([-a-z0-9]*[a-z0-9])?\.)+[a-z]([-a-z0-9]*[a-z0-9])?\.?")
@@ -44,11 +44,11 @@ def plan_switchover(request: Request, diagnosis: Diagnosis) -> Plan:
     return Plan(
         findings=(_describe(peer), f"{name} is a replica cluster of {cluster.replica_of}."),
         steps=(
-            Step(Action.SHARE_PASSWORD, name, at_peer),
-            Step(Action.DEMOTE_SITE, old, at_peer),
-            Step(Action.PROMOTE_WITH_TOKEN, name, at_peer),
+            RecoveryStep(Action.SHARE_PASSWORD, name, at_peer),
+            RecoveryStep(Action.DEMOTE_SITE, old, at_peer),
+            RecoveryStep(Action.PROMOTE_WITH_TOKEN, name, at_peer),
             *routing,
-            Step(Action.AWAIT_FOLLOWING, old, at_peer),
+            RecoveryStep(Action.AWAIT_FOLLOWING, old, at_peer),
         ),
         serving_cluster=name,
         since=diagnosis.now,
@@ -74,7 +74,7 @@ def plan_failover(request: Request, diagnosis: Diagnosis) -> Plan:
     fence = []
     if peer is not None and source is not None:
         _require_same_data(name, cluster, peer)
-        fence = [Step(Action.FENCE_SITE, peer.address.name, at_peer)] if source.has_source else []
+        fence = [RecoveryStep(Action.FENCE_SITE, peer.address.name, at_peer)] if source.has_source else []
     routing = _routing(request, diagnosis, cluster, at_peer)
     last = f"after {cluster.last_commit}" if cluster.last_commit else f"that {name} has not received"
     follow_up = _follow_up(name, routed=bool(routing))
@@ -85,7 +85,7 @@ def plan_failover(request: Request, diagnosis: Diagnosis) -> Plan:
             f"{name} is a replica cluster of {cluster.replica_of}, and has no connection to it.",
             _describe(peer),
         ),
-        steps=(*fence, Step(Action.PROMOTE_SITE, name), *routing),
+        steps=(*fence, RecoveryStep(Action.PROMOTE_SITE, name), *routing),
         serving_cluster=name,
         since=diagnosis.now,
         warnings=(SPLIT_BRAIN.format("the first site"), f"Commits {last} may be lost."),
@@ -133,7 +133,9 @@ def _describe(peer: Peer | None) -> str:
     return f"{name} accepts writes." if peer.cluster.available else f"{name} accepts no writes."
 
 
-def _routing(request: Request, diagnosis: Diagnosis, cluster: Cluster, at_peer: Mapping[str, Any]) -> list[Step]:
+def _routing(
+    request: Request, diagnosis: Diagnosis, cluster: Cluster, at_peer: Mapping[str, Any]
+) -> list[RecoveryStep]:
     peer = diagnosis.peer
     source = peer.cluster if peer is not None and peer.cluster is not None else Cluster()
     service = request.client_service or cluster.client_service or source.client_service
@@ -145,7 +147,7 @@ def _routing(request: Request, diagnosis: Diagnosis, cluster: Cluster, at_peer: 
             f"The Service {service} is not of type ExternalName. Choose another --service.", reason="NameTaken"
         )
     details = {"service": service, "dnsName": dns_name, **at_peer}
-    return [Step(Action.ROUTE_CLIENTS, request.cluster, details)] if service or dns_name else []
+    return [RecoveryStep(Action.ROUTE_CLIENTS, request.cluster, details)] if service or dns_name else []
 
 
 def _follow_up(name: str, *, routed: bool) -> tuple[str, ...]:

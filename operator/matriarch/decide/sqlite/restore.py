@@ -11,14 +11,14 @@ from datetime import timedelta
 
 from matriarch.common.progress import size
 from matriarch.decide.restore.application import GATE_TIMEOUT, POLL_INTERVAL
-from matriarch.decide.restore.facts import RestoreFacts, RestorePlan, SqliteRestoreFacts, Step
+from matriarch.decide.restore.facts import RestoreFacts, RestorePlan, RestoreStep, SqliteRestoreFacts
 from matriarch.decide.restore.steps import done, failed, in_progress, late, target_lost
 from matriarch.decide.verdict import Verdict
 
 _UNCHANGED = "Nothing was changed."
 
 
-def plan_step(facts: RestoreFacts, sqlite: SqliteRestoreFacts, step: Step) -> RestorePlan | None:
+def plan_step(facts: RestoreFacts, sqlite: SqliteRestoreFacts, step: RestoreStep) -> RestorePlan | None:
     """Return the plan for `step`, or None if the step continues as for PostgreSQL."""
     if sqlite.wrong_engine:
         message = (
@@ -29,28 +29,30 @@ def plan_step(facts: RestoreFacts, sqlite: SqliteRestoreFacts, step: Step) -> Re
     if sqlite.unsupported:
         message = f"{sqlite.unsupported} does not apply to engine sqlite: create a new Restore without it. {_UNCHANGED}"
         return failed(facts, step, "UnsupportedByEngine", message)
-    if step is Step.STOP_APPLICATION and sqlite.free_bytes is not None and sqlite.free_bytes < facts.size:
+    if step is RestoreStep.STOP_APPLICATION and sqlite.free_bytes is not None and sqlite.free_bytes < facts.size:
         message = (
             f"The volume has {size(sqlite.free_bytes)} free, but the backup needs {size(facts.size)} in addition to "
             f"the current file. Raise spec.storage.size and create a new Restore. {_UNCHANGED}"
         )
         return failed(facts, step, "NoRoom", message)
-    if step is Step.CLOSE and facts.safety is None:  # a safety backup that exists too early fails as for PostgreSQL
+    if (
+        step is RestoreStep.CLOSE and facts.safety is None
+    ):  # a safety backup that exists too early fails as for PostgreSQL
         return target_lost(facts, step) or _wait_until_unused(facts, sqlite)
-    if step is Step.OPEN:
+    if step is RestoreStep.OPEN:
         return done(facts, step)
     return None
 
 
 def _wait_until_unused(facts: RestoreFacts, sqlite: SqliteRestoreFacts) -> RestorePlan:
     if not sqlite.users:
-        return done(facts, Step.CLOSE)
+        return done(facts, RestoreStep.CLOSE)
     pods = ", ".join(sqlite.users[:5])
     if late(facts, GATE_TIMEOUT):
         message = (
             f"The volume was still mounted by {pods} after {GATE_TIMEOUT // timedelta(minutes=1)} minutes. "
             f"{_UNCHANGED} Stop these Pods, or select their workloads with inPlace.applicationSelector."
         )
-        return failed(facts, Step.CLOSE, "DatabaseInUse", message)
+        return failed(facts, RestoreStep.CLOSE, "DatabaseInUse", message)
     verdict = Verdict.working("DatabaseInUse", f"Waiting for the Pods that mount the volume to stop: {pods}.")
-    return in_progress(facts, Step.CLOSE, verdict, again=POLL_INTERVAL)
+    return in_progress(facts, RestoreStep.CLOSE, verdict, again=POLL_INTERVAL)

@@ -14,7 +14,7 @@ from matriarch.migrations.guards.losses import Loss
 from matriarch.migrations.history import HistoryRow
 from matriarch.migrations.reasons import MigrationReason
 from matriarch.migrations.source import Engine, MigrationFile
-from matriarch.migrations.steps import Step
+from matriarch.migrations.steps import StatementGroup
 
 if TYPE_CHECKING:
     from matriarch.migrations.comparison.state import ValueReader
@@ -80,7 +80,7 @@ class StepError(Exception):
     losses: tuple[Loss, ...] = ()  # those that the step was not allowed
 
 
-def refuse_losses(step: Step, losses: Sequence[Loss]) -> None:
+def refuse_losses(step: StatementGroup, losses: Sequence[Loss]) -> None:
     """Raise StepError unless the step is allowed all of them."""
     if refused := tuple(dict.fromkeys(loss for loss in losses if not step.allowance.covers(loss.object_name))):
         verb = "would destroy" if step.transactional else "has destroyed"
@@ -108,7 +108,7 @@ class Database(Protocol):
         """Insert or update the rows in one transaction."""
 
     async def run_step(
-        self, step: Step, table: str, make_row: Callable[[], HistoryRow], *, observe_locks: bool
+        self, step: StatementGroup, table: str, make_row: Callable[[], HistoryRow], *, observe_locks: bool
     ) -> StepResult:
         """Run the step and then save the history row, in the same transaction if there is one. Raises StepError."""
 

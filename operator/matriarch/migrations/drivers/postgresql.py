@@ -30,7 +30,7 @@ from matriarch.migrations.history import HISTORY_TABLES, HistoryRow
 from matriarch.migrations.reasons import MigrationReason
 from matriarch.migrations.source import Engine
 from matriarch.migrations.statements import QUALIFIED, Statement, parse_name
-from matriarch.migrations.steps import CONCURRENT, Step
+from matriarch.migrations.steps import CONCURRENT, StatementGroup
 from matriarch.postgres.managed_objects import AUDIT_OWNER
 from matriarch.postgres.session_settings import KEEPALIVES, set_sql
 from matriarch.postgres.sql import literal, quote
@@ -256,7 +256,7 @@ class PostgresDatabase:
         return _SAVE_ROW.format(quote(self.schema, table), _COLUMNS, ", ".join(map(_literal, astuple(row))))
 
     async def run_step(
-        self, step: Step, table: str, make_row: Callable[[], HistoryRow], *, observe_locks: bool
+        self, step: StatementGroup, table: str, make_row: Callable[[], HistoryRow], *, observe_locks: bool
     ) -> StepResult:
         session = self._session
         lock = None
@@ -287,7 +287,7 @@ class PostgresDatabase:
         self._deploy.step_warnings = []
         return tuple(dict.fromkeys(warnings))
 
-    async def run_guarded(self, step: Step) -> list[Loss]:
+    async def run_guarded(self, step: StatementGroup) -> list[Loss]:
         """Run the statements in the open transaction, and return their losses. Raises StepError or asyncpg's errors."""
         guard = StepGuard(self._session, self._deploy, step)
         for batch in step.batches():

@@ -40,7 +40,7 @@ from matriarch.migrations.guards.sqlite_settings import foreign_key_actions, nam
 from matriarch.migrations.history import HISTORY_TABLES, HistoryRow
 from matriarch.migrations.reasons import MigrationReason
 from matriarch.migrations.source import Engine
-from matriarch.migrations.steps import Step
+from matriarch.migrations.steps import StatementGroup
 from matriarch.postgres.sql import quote
 
 T = TypeVar("T")
@@ -185,12 +185,12 @@ class SqliteDatabase:
         self._connection.set_last_insert_rowid(row_id)
 
     async def run_step(
-        self, step: Step, table: str, make_row: Callable[[], HistoryRow], *, observe_locks: bool
+        self, step: StatementGroup, table: str, make_row: Callable[[], HistoryRow], *, observe_locks: bool
     ) -> StepResult:
         result = await self._in_thread(lambda: self._run_step(step, table, make_row))
         return replace(result, lock=Lock("DatabaseWriteLock") if observe_locks else None)
 
-    def _run_step(self, step: Step, table: str, make_row: Callable[[], HistoryRow]) -> StepResult:
+    def _run_step(self, step: StatementGroup, table: str, make_row: Callable[[], HistoryRow]) -> StepResult:
         line = None
         warnings = []
         self._has_settings |= any(statement.match(_CHANGES_CONNECTION) for statement in step.statements)

@@ -20,7 +20,7 @@ from matriarch.migrations.guards.deletes import find_deletes, untargeted_tables
 from matriarch.migrations.guards.losses import Loss, LossKind
 from matriarch.migrations.guards.visibility import RowVisibility
 from matriarch.migrations.statements import IDENTIFIER, Statement, parse_name
-from matriarch.migrations.steps import Step, savepoint
+from matriarch.migrations.steps import StatementGroup, savepoint
 from matriarch.postgres.sql import quote
 from matriarch.sql.row_security import all_rows_visible
 from matriarch.sql.server import Session
@@ -135,7 +135,7 @@ class StepGuard:
     It keeps `deploy` up to date. Methods raise StepError or asyncpg's errors, after which the caller must roll back.
     """
 
-    def __init__(self, session: Session, deploy: DeployState, step: Step) -> None:
+    def __init__(self, session: Session, deploy: DeployState, step: StatementGroup) -> None:
         self._session = session
         self._deploy = deploy
         self._existing = deploy.existing

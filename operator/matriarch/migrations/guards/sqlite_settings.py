@@ -9,7 +9,7 @@ from collections.abc import Iterator
 import apsw
 
 from matriarch.migrations.statements import Statement
-from matriarch.migrations.steps import Step
+from matriarch.migrations.steps import StatementGroup
 from matriarch.postgres.sql import quote
 
 _CHANGES_ROWS = r"(INSERT|REPLACE|UPDATE|DELETE|WITH)\b"
@@ -18,7 +18,7 @@ _QUOTED_STRING_ERROR = re.compile(r'no such column: "(.*)" - should this be a st
 
 
 @contextlib.contextmanager
-def foreign_key_actions(connection: apsw.Connection, step: Step, index: int) -> Iterator[None]:
+def foreign_key_actions(connection: apsw.Connection, step: StatementGroup, index: int) -> Iterator[None]:
     """Let a statement cascade in a step that runs without foreign keys, unless the file has switched them off.
 
     Unlike the pragma, `config` works inside a transaction. Violations are left to the check before the commit.

@@ -23,7 +23,7 @@ from matriarch.migrations.history import HistoryRow
 from matriarch.migrations.reasons import MigrationReason
 from matriarch.migrations.source import MigrationFile
 from matriarch.migrations.statements import IDENTIFIER, QUALIFIED, Statement, parse_name
-from matriarch.migrations.steps import Step, block_code
+from matriarch.migrations.steps import StatementGroup, block_code
 from matriarch.sql.sessions import DRIVER_ERRORS
 from matriarch.topology.citus import backfill
 from matriarch.topology.citus.catalog import read_relations
@@ -111,7 +111,7 @@ class CitusDatabase(PostgresDatabase):
             return await is_deploying(coordinator)
 
     async def run_step(
-        self, step: Step, table: str, make_row: Callable[[], HistoryRow], *, observe_locks: bool
+        self, step: StatementGroup, table: str, make_row: Callable[[], HistoryRow], *, observe_locks: bool
     ) -> StepResult:
         line = None
         try:
@@ -127,7 +127,7 @@ class CitusDatabase(PostgresDatabase):
                 row = make_row()
                 await self._judge_step(is_last=row.migration_name == self._last_migration and bool(row.finished_at))
                 await guard.finish()
-                step = Step(())  # The base class adds the history row to this transaction, and commits it.
+                step = StatementGroup(())  # The base class adds the history row to this transaction, and commits it.
             else:
                 await self._allow_unenforced_keys(step.statements[0])
         except (*DRIVER_ERRORS, Refused, StepError) as error:

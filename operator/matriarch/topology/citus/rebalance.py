@@ -49,7 +49,7 @@ _PREPARED = "SELECT gid FROM pg_prepared_xacts WHERE database = current_database
 
 
 @dataclass(frozen=True, slots=True)
-class Step:
+class RebalanceStep:
     progress: str = ""
     problem: Problem | None = None
     finished: bool = False
@@ -62,25 +62,25 @@ async def reconcile(
     shards: list[Member],
     nodes: Mapping[str, Node],
     facts: Mapping[str, ShardFacts],
-) -> Step:
+) -> RebalanceStep:
     """Take the next step towards the shards in the spec, if any. `facts` has the shards that responded."""
     inputs = " ".join(shard.name for shard in shards if not shard.leaving)
     if journal.operation != REBALANCE:
         if not stalls.problems(journal) and all((shard.name in nodes) != shard.leaving for shard in shards):
-            return Step()
+            return RebalanceStep()
         if waiting := _waiting_for(shards, nodes, facts):
             return waiting
         if not stalls.may_retry(journal, inputs=inputs):
-            return Step()
+            return RebalanceStep()
         journal.data["rebalance"] = {}
     if not await journal.begin(REBALANCE):
-        return Step()
+        return RebalanceStep()
     notes = journal.data.setdefault("rebalance", {})
     if job := await coordinator.fetchrow(_JOB):
         return await _watch(coordinator, journal, job, {"the coordinator": await read_shard(coordinator), **facts})
     if "failure" in notes:
         await stalls.give_up(journal, "MoveFailed", f"The rebalance was stopped. {notes['failure']}", inputs=inputs)
-        return Step()
+        return RebalanceStep()
     notices: list[asyncpg.PostgresLogMessage] = []  # Citus reports a shard's own error as a warning.
     coordinator.add_log_listener(lambda _, notice: notices.append(notice))
     try:
@@ -88,7 +88,7 @@ async def reconcile(
     except asyncpg.PostgresError as error:
         warnings = [notice.as_dict()["message"] for notice in notices if notice.as_dict()["severity_en"] == "WARNING"]
         cause = "; ".join([*warnings[-1:], safe_error_text(error)])[:400]
-        step = Step(problem=Problem("StepFailed", f"A step failed: {cause}."))
+        step = RebalanceStep(problem=Problem("StepFailed", f"A step failed: {cause}."))
     if step.finished:
         await stalls.clear(journal)
         await journal.end()
@@ -104,20 +104,22 @@ async def reconcile(
     return step
 
 
-def _waiting_for(shards: list[Member], nodes: Mapping[str, Node], facts: Mapping[str, ShardFacts]) -> Step | None:
+def _waiting_for(
+    shards: list[Member], nodes: Mapping[str, Node], facts: Mapping[str, ShardFacts]
+) -> RebalanceStep | None:
     new = [shard for shard in shards if shard.name not in nodes and not shard.leaving]
     waiting = [s.name for s in shards if (s.name in nodes and s.name not in facts) or (s in new and not s.ready)]
     if waiting := waiting or [shard.name for shard in new if shard.name not in facts]:
-        return Step(f"Waiting for {', '.join(waiting)}.")
+        return RebalanceStep(f"Waiting for {', '.join(waiting)}.")
     return None
 
 
-async def _advance(coordinator: Connection, shards: list[Member], nodes: Mapping[str, Node]) -> Step:
+async def _advance(coordinator: Connection, shards: list[Member], nodes: Mapping[str, Node]) -> RebalanceStep:
     # These statements take locks behind which the application's writes queue.
     await coordinator.execute("SET lock_timeout = '1s'")
     if new := [shard for shard in shards if shard.name not in nodes and not shard.leaving]:
         await coordinator.execute("SELECT citus_add_node($1, $2)", new[0].host, new[0].port)
-        return Step(f"Registered {new[0].name}.", has_advanced=True)
+        return RebalanceStep(f"Registered {new[0].name}.", has_advanced=True)
     registered = [shard for shard in shards if shard.name in nodes]
     for shard in registered:
         if nodes[shard.name].takes_buckets == shard.leaving:
@@ -128,12 +130,12 @@ async def _advance(coordinator: Connection, shards: list[Member], nodes: Mapping
             await coordinator.execute(f"ALTER TABLE {table} REPLICA IDENTITY FULL")
         mode = "auto" if await _can_replicate(coordinator) else "block_writes"
         await coordinator.execute(f"SELECT citus_rebalance_start({_STRATEGY}, shard_transfer_mode := '{mode}')")
-        return Step("Starting to move buckets.", has_advanced=True)
+        return RebalanceStep("Starting to move buckets.", has_advanced=True)
     leaving = next((shard for shard in registered if shard.leaving), None)
     if leaving is None:
-        return Step(finished=True)
+        return RebalanceStep(finished=True)
     await coordinator.execute("SELECT citus_remove_node($1, $2)", leaving.host, leaving.port)  # Refuses if it has data.
-    return Step(f"Removed {leaving.name}.", has_advanced=True)
+    return RebalanceStep(f"Removed {leaving.name}.", has_advanced=True)
 
 
 async def _can_replicate(coordinator: Connection) -> bool:
@@ -148,7 +150,7 @@ async def _can_replicate(coordinator: Connection) -> bool:
 
 async def _watch(
     coordinator: Connection, journal: Journal, job: asyncpg.Record, facts: Mapping[str, ShardFacts]
-) -> Step:
+) -> RebalanceStep:
     tasks, done, retries, error, state = job
     notes = journal.data["rebalance"]
     # Further lines can contain rows.
@@ -159,7 +161,7 @@ async def _watch(
     if "failure" in notes and state in ("scheduled", "running"):
         await coordinator.execute("SELECT citus_rebalance_stop()")  # Citus removes the unfinished copy by itself.
     problem = Problem("MoveFailed", f"{cause} It is retried.") if cause else None
-    return Step(f"Moving buckets: {done} of {tasks} steps are done.", problem)
+    return RebalanceStep(f"Moving buckets: {done} of {tasks} steps are done.", problem)
 
 
 def stuck_move(facts: Mapping[str, ShardFacts]) -> str | None:

@@ -24,7 +24,7 @@ from matriarch.migrations.history import HistoryRow
 from matriarch.migrations.reasons import MigrationReason
 from matriarch.migrations.source import MigrationFile
 from matriarch.migrations.statements import QUALIFIED, Statement, parse_name
-from matriarch.migrations.steps import Step
+from matriarch.migrations.steps import StatementGroup
 from matriarch.postgres.sql import quote
 from matriarch.sql.sessions import DRIVER_ERRORS
 from matriarch.topology.engine import Members
@@ -95,7 +95,7 @@ class ShardedDatabase(PostgresDatabase):
                 await distribute(self._session, self.members, log.info)
 
     async def run_step(
-        self, step: Step, table: str, make_row: Callable[[], HistoryRow], *, observe_locks: bool
+        self, step: StatementGroup, table: str, make_row: Callable[[], HistoryRow], *, observe_locks: bool
     ) -> StepResult:
         digest = hashlib.sha256("\0".join(statement.text for statement in step.statements).encode()).hexdigest()
         line: int | None = step.line
@@ -120,7 +120,7 @@ class ShardedDatabase(PostgresDatabase):
         except _ERRORS as error:
             raise await self._abort(_step_error(error, line)) from error
         # An empty step saves the history row in the open transaction, and commits.
-        result = await super().run_step(Step(()), table, make_row, observe_locks=False)
+        result = await super().run_step(StatementGroup(()), table, make_row, observe_locks=False)
         if catalog.tables and make_row().finished_at is not None:
             await self._shard_early()
         return result

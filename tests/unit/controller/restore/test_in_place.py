@@ -6,7 +6,7 @@ import pytest
 
 from matriarch.api.restore import Restore
 from matriarch.controller.restore.gather import steps_of
-from matriarch.decide.restore.facts import STEPS, Mode, Step, StepState
+from matriarch.decide.restore.facts import STEPS, Mode, RestoreStep, StepState
 
 EARLIER = ("check", "verify", "safety-backup", "restore")
 
@@ -30,7 +30,7 @@ def test_what_was_added_since_counts_as_done_once_it_was_checked() -> None:
         restore(("check", "done"), ("verify", "running"), *((s, "pending") for s in EARLIER[2:])), Mode.IN_PLACE
     )
     left = [s for s in STEPS[Mode.IN_PLACE] if begun.get(s) is not StepState.DONE]
-    assert left == [Step.VERIFY, Step.SAFETY, Step.RESTORE]
+    assert left == [RestoreStep.VERIFY, RestoreStep.SAFETY, RestoreStep.RESTORE]
 
 
 @pytest.mark.parametrize("steps", [(), (("check", "running"), ("verify", "pending"))])

@@ -19,7 +19,7 @@ from matriarch.controller.backup.job import SCHEDULE_LABEL
 from matriarch.controller.restore.source import RestoreSourceState, source_of, wait_for_retention
 from matriarch.controller.restore.status import restore_status
 from matriarch.controller.schedule.drill_job import PHYSICAL_ROOM, WAL, drill_volume
-from matriarch.decide.restore.facts import Mode, Step
+from matriarch.decide.restore.facts import Mode, RestoreStep
 from matriarch.decide.restore.plan import plan_restore
 from matriarch.jobs.result import Result
 from matriarch.jobs.runner import Job
@@ -200,7 +200,7 @@ async def test_the_one_cluster_of_a_store_is_found_and_stays_the_one(tmp_path: P
     before = await source_of(Restore.model_validate(restore), env)
     assert before.place is not None
     assert before.place.folder == ""
-    plan = plan_restore(facts(step=Step.VERIFY))
+    plan = plan_restore(facts(step=RestoreStep.VERIFY))
     status = restore_status(restore, plan, Mode.NEW, now=NOW, job=None, safety=None, report=found)
     after = await source_of(Restore.model_validate({**restore, "status": status}), env)
     assert after.place is not None

@@ -10,7 +10,16 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from matriarch.decide.backup.wal_retention import WAIT, Archive, Mark, PhysicalFact, Step, WalFact, next_step, plan_wal
+from matriarch.decide.backup.wal_retention import (
+    WAIT,
+    Archive,
+    Mark,
+    PhysicalFact,
+    WalFact,
+    WalRetentionStep,
+    next_step,
+    plan_wal,
+)
 from matriarch.decide.restore.recovery_window import BaseBackup, Segment, recovery
 from matriarch.postgres.lsn import SEGMENT_SIZE, segment_name
 from matriarch.postgres.timeline import Switch, history_file
@@ -131,23 +140,23 @@ def test_any_doubt_freezes_and_takes_the_mark_back(change: dict[str, Any], why: 
     found = plan_wal(doubtful, None)
     assert found.gone == ()
     assert why in (found.frozen or "")
-    assert next_step(found, Mark(9 * SEGMENT_SIZE, NOW - DAY), doubtful).step is Step.UNMARK
-    assert next_step(found, None, doubtful).step is Step.NOTHING
+    assert next_step(found, Mark(9 * SEGMENT_SIZE, NOW - DAY), doubtful).step is WalRetentionStep.UNMARK
+    assert next_step(found, None, doubtful).step is WalRetentionStep.NOTHING
 
 
 def test_mark_wait_delete() -> None:
     known = archive(segment(1, 1), segment(1, 2), segment(1, 3), backups=(backup(1, 3),))
     plan = plan_wal(known, None)
-    assert next_step(plan, None, known).step is Step.MARK
+    assert next_step(plan, None, known).step is WalRetentionStep.MARK
     young = NOW - WAIT + timedelta(seconds=1)
     old = NOW - WAIT
-    assert next_step(plan, Mark(plan.before, young), known).step is Step.WAIT
+    assert next_step(plan, Mark(plan.before, young), known).step is WalRetentionStep.WAIT
     assert next_step(plan, Mark(plan.before, old), known).gone == names(segment(1, 1), segment(1, 2))
     # Less was marked than may go by now: only that goes. More was marked than may go now: only what may.
     assert next_step(plan, Mark(2 * SEGMENT_SIZE, old), known).gone == names(segment(1, 1))
     assert next_step(plan, Mark(99 * SEGMENT_SIZE, old), known).gone == plan.gone
-    assert next_step(plan, Mark(SEGMENT_SIZE, old), known).step is Step.MARK
-    assert next_step(plan, Mark(plan.before, NOW + DAY), known).step is Step.MARK
+    assert next_step(plan, Mark(SEGMENT_SIZE, old), known).step is WalRetentionStep.MARK
+    assert next_step(plan, Mark(plan.before, NOW + DAY), known).step is WalRetentionStep.MARK
 
 
 @st.composite
@@ -212,4 +221,4 @@ def test_the_segment_that_the_controller_remembers_stays() -> None:
     files = [segment(1, n) for n in (1, 2, 3, 4)]
     found = archive(*files, backups=(backup(1, 4),), remembered=segment(1, 2).name)
     turn = next_step(plan_wal(found, None), Mark(4 * SEGMENT_SIZE, NOW - 2 * WAIT), found)
-    assert (turn.step, turn.gone) == (Step.DELETE, names(segment(1, 1)))
+    assert (turn.step, turn.gone) == (WalRetentionStep.DELETE, names(segment(1, 1)))

@@ -14,7 +14,13 @@ from matriarch.common import pki
 from matriarch.common.certificates import AUTHORITY_LIFE, LEAF_LIFE, Certificate
 from matriarch.controller.cluster.credentials import certificates
 from matriarch.controller.cluster.view import ClusterView
-from matriarch.decide.cluster.certificates import PUBLISHED, CertificateAuthority, Leaf, Step, plan_certificates
+from matriarch.decide.cluster.certificates import (
+    PUBLISHED,
+    CaRotationStep,
+    CertificateAuthority,
+    Leaf,
+    plan_certificates,
+)
 from matriarch.decide.cluster.facts import Ref
 from tests.blueprints import blueprint
 
@@ -37,7 +43,7 @@ def leaf(made: datetime = NOW, issuer: str = "ca1", **more: object) -> Leaf:
 
 def test_nothing_there_makes_everything() -> None:
     plan = plan_certificates(None, [Leaf("a", HOSTS), Leaf("b", HOSTS)], NOW)
-    assert (plan.authority, plan.issue) == (Step.MAKE, ("a", "b"))
+    assert (plan.authority, plan.issue) == (CaRotationStep.MAKE, ("a", "b"))
 
 
 def test_all_well_is_left_alone() -> None:
@@ -67,7 +73,7 @@ def test_a_leaf_that_trusts_too_little_keeps_its_key(stale: Leaf) -> None:
 def test_a_new_authority_in_place_of_a_deleted_one_is_published_before_it_signs() -> None:
     """Kubelets bring Secrets at different times, and nobody may meet a certificate that he can't check yet."""
     lost = plan_certificates(None, [leaf(), Leaf("new", HOSTS)], NOW)
-    assert (lost.authority, lost.issue, lost.refresh) == (Step.MAKE, ("new",), ("orders-1-tls",))
+    assert (lost.authority, lost.issue, lost.refresh) == (CaRotationStep.MAKE, ("new",), ("orders-1-tls",))
     former = authority(NOW - LEAF_LIFE).current
     made = CertificateAuthority(certificate("ca2", "", NOW, AUTHORITY_LIFE), usable=True, previous=former)
     known = leaf(bundle=frozenset({"ca1", "ca2"}), made=NOW - timedelta(days=70))
@@ -84,7 +90,7 @@ def test_an_authority_that_is_deleted_twice_in_a_day_leaves_what_certificates_re
     data = {"tls.crt": mine.certificate, "ca.crt": second.certificate + first.certificate, "heartbeat.key": "h"}
     encoded = {key: base64.b64encode(text.encode()).decode() for key, text in data.items()}
     view.existing[Ref("Secret", "orders-1-tls")] = {"data": encoded}
-    after = certificates.authority_after(Step.MAKE, view, NOW)
+    after = certificates.authority_after(CaRotationStep.MAKE, view, NOW)
     assert (after["previous.crt"], after["heartbeat.key"]) == (first.certificate, "h")
     assert pki.fingerprints(after["ca.crt"]) >= pki.fingerprints(first.certificate)
 
@@ -111,13 +117,13 @@ class Rotation:
     def step(self) -> None:
         plan = plan_certificates(self.ca, self.secrets.values(), self.now)
         match plan.authority:
-            case Step.PREPARE:
+            case CaRotationStep.PREPARE:
                 self.serial += 1
                 made = certificate(f"ca{self.serial}", "", self.now, AUTHORITY_LIFE)
                 self.ca = replace(self.ca, next=made)
-            case Step.SWITCH:
+            case CaRotationStep.SWITCH:
                 self.ca = replace(self.ca, current=self.ca.next, next=None, previous=self.ca.current)
-            case Step.DROP:
+            case CaRotationStep.DROP:
                 self.ca = replace(self.ca, previous=None)
         assert self.ca.current is not None
         for name in (*plan.issue, *plan.refresh):
@@ -164,4 +170,4 @@ def test_a_next_authority_does_not_sign_before_everybody_trusts_it() -> None:
     later = NOW + PUBLISHED
     assert plan_certificates(waiting, [leaf(bundle=both)], NOW + PUBLISHED / 2).authority is None
     assert plan_certificates(waiting, [leaf()], later).authority is None
-    assert plan_certificates(waiting, [leaf(bundle=both)], later).authority is Step.SWITCH
+    assert plan_certificates(waiting, [leaf(bundle=both)], later).authority is CaRotationStep.SWITCH

@@ -20,7 +20,7 @@ from matriarch.decide.cluster.actions import (
     MakePassword,
     RestoreLease,
 )
-from matriarch.decide.cluster.certificates import CertificatePlan, Step
+from matriarch.decide.cluster.certificates import CaRotationStep, CertificatePlan
 from matriarch.decide.cluster.facts import Claim, ClusterSnapshot, Ref, SavedState
 from matriarch.decide.cluster.plan import decide
 from matriarch.decide.conditions import cluster_conditions
@@ -97,7 +97,7 @@ def test_a_cluster_that_runs_does_everything_else() -> None:
 
 
 def test_no_certificate_is_made_by_a_stranger_s_authority() -> None:
-    due = CertificatePlan(Step.MAKE, issue=("orders-1-tls",))
+    due = CertificatePlan(CaRotationStep.MAKE, issue=("orders-1-tls",))
     facts = replace(running().facts(), taken=(Ref("Secret", "orders-ca"),), certificates=due)
     assert not any(isinstance(a, Certify) for a in decide(facts, START).actions)
 

@@ -7,7 +7,7 @@ import pytest
 
 from matriarch.decide.backup.outcome import BackupOutcome, backup_outcome
 from matriarch.decide.jobs import JobFacts, JobState, Result
-from matriarch.decide.major_upgrade.facts import Action, Phase, Step, Upgrade, UpgradeFacts
+from matriarch.decide.major_upgrade.facts import Action, Phase, Upgrade, UpgradeFacts, UpgradeStep
 from matriarch.decide.major_upgrade.plan import fail_upgrade, plan_upgrade
 from matriarch.decide.verdict import Readiness, Verdict
 
@@ -16,7 +16,14 @@ READY = Verdict(Readiness.READY, "Ready", "All is well.")
 DEGRADED = Verdict(Readiness.STALLED, "ReplicaDown", "A replica is down.")
 SUCCEEDED = JobFacts(name="job", state=JobState.SUCCEEDED)
 FAILED = JobFacts(name="job", state=JobState.FAILED)
-BEFORE_COMMIT = [Step.CHECK, Step.BACK_UP, Step.REHEARSE, Step.WAIT, Step.STOP, Step.UPGRADE]
+BEFORE_COMMIT = [
+    UpgradeStep.CHECK,
+    UpgradeStep.BACK_UP,
+    UpgradeStep.REHEARSE,
+    UpgradeStep.WAIT,
+    UpgradeStep.STOP,
+    UpgradeStep.UPGRADE,
+]
 
 
 def backup(**status: object) -> BackupOutcome:
@@ -53,13 +60,13 @@ def test_the_main_path_stops_only_after_the_rehearsal_and_commits_only_after_the
             state, upgrade=plan.upgrade, now=state.now + timedelta(seconds=1), **effects.get(plan.action, {})
         )
     assert actions == [
-        (Step.CHECK, Action.CREATE_JOB),
-        (Step.BACK_UP, Action.CREATE_BACKUP),
-        (Step.REHEARSE, Action.CREATE_JOB),
-        (Step.STOP, Action.HOLD),
-        (Step.UPGRADE, Action.CREATE_JOB),
-        (Step.UPGRADE, Action.COMMIT),
-        (Step.BACK_UP_AGAIN, Action.CREATE_BACKUP),
+        (UpgradeStep.CHECK, Action.CREATE_JOB),
+        (UpgradeStep.BACK_UP, Action.CREATE_BACKUP),
+        (UpgradeStep.REHEARSE, Action.CREATE_JOB),
+        (UpgradeStep.STOP, Action.HOLD),
+        (UpgradeStep.UPGRADE, Action.CREATE_JOB),
+        (UpgradeStep.UPGRADE, Action.COMMIT),
+        (UpgradeStep.BACK_UP_AGAIN, Action.CREATE_BACKUP),
     ]
     assert (plan.upgrade.phase, plan.upgrade.reason, plan.verdict) == (Phase.COMPLETE, "Upgraded", READY)
     assert plan.upgrade.primary_down_seconds == 6
@@ -81,17 +88,17 @@ def test_nothing_starts(changes, reason):
 @pytest.mark.parametrize(
     ("state", "reason"),
     [
-        (facts(Step.CHECK, job=FAILED, result=Result(ok=False, reason="ExtensionMissing")), "ExtensionMissing"),
-        (facts(Step.BACK_UP, backup=backup(phase="Failed")), "BackupFailed"),
-        (facts(Step.REHEARSE, job=replace(FAILED, out_of_memory=True)), "OutOfMemory"),
-        (facts(Step.WAIT, refusal="A parameter is invalid."), "UpgradeRefused"),
-        (facts(Step.STOP, ago=301, held_epoch=4, primary_has_pod=True), "NotStopped"),
-        (facts(Step.UPGRADE, held_epoch=4, job=FAILED), "JobFailed"),
-        (facts(Step.UPGRADE, held_epoch=None, job=SUCCEEDED), "HoldLost"),
-        (facts(Step.UPGRADE, held_epoch=5, job=SUCCEEDED), "HoldLost"),
+        (facts(UpgradeStep.CHECK, job=FAILED, result=Result(ok=False, reason="ExtensionMissing")), "ExtensionMissing"),
+        (facts(UpgradeStep.BACK_UP, backup=backup(phase="Failed")), "BackupFailed"),
+        (facts(UpgradeStep.REHEARSE, job=replace(FAILED, out_of_memory=True)), "OutOfMemory"),
+        (facts(UpgradeStep.WAIT, refusal="A parameter is invalid."), "UpgradeRefused"),
+        (facts(UpgradeStep.STOP, ago=301, held_epoch=4, primary_has_pod=True), "NotStopped"),
+        (facts(UpgradeStep.UPGRADE, held_epoch=4, job=FAILED), "JobFailed"),
+        (facts(UpgradeStep.UPGRADE, held_epoch=None, job=SUCCEEDED), "HoldLost"),
+        (facts(UpgradeStep.UPGRADE, held_epoch=5, job=SUCCEEDED), "HoldLost"),
         (
             facts(
-                Step.UPGRADE,
+                UpgradeStep.UPGRADE,
                 ago=301,
                 held_epoch=4,
                 job=JobFacts(name="job", state=JobState.ACTIVE, waiting="No node.", pending=timedelta(seconds=301)),
@@ -113,12 +120,12 @@ def test_setting_the_version_back_cancels(step):
 
 
 def test_a_commit_counts_even_if_it_was_not_recorded_and_the_version_was_set_back():
-    plan = plan_upgrade(facts(Step.UPGRADE, data_version="18", spec_version="17"))
-    assert (plan.upgrade.phase, plan.upgrade.step) == (Phase.RUNNING, Step.START)
+    plan = plan_upgrade(facts(UpgradeStep.UPGRADE, data_version="18", spec_version="17"))
+    assert (plan.upgrade.phase, plan.upgrade.step) == (Phase.RUNNING, UpgradeStep.START)
 
 
 def test_a_failed_upgrade_is_repeated_only_on_request():
-    failed = plan_upgrade(facts(Step.CHECK, job=FAILED)).upgrade
+    failed = plan_upgrade(facts(UpgradeStep.CHECK, job=FAILED)).upgrade
     assert plan_upgrade(facts(upgrade=failed)).upgrade == failed
     assert plan_upgrade(facts(upgrade=failed, retry="1")).upgrade.id == "upgrade-2"
     withdrawn = plan_upgrade(facts(upgrade=failed, spec_version="17"))
@@ -126,20 +133,20 @@ def test_a_failed_upgrade_is_repeated_only_on_request():
     assert plan_upgrade(facts(upgrade=withdrawn.upgrade)).upgrade.id == "upgrade-2"
 
 
-@pytest.mark.parametrize("step", [Step.WAIT, Step.STOP])
+@pytest.mark.parametrize("step", [UpgradeStep.WAIT, UpgradeStep.STOP])
 @pytest.mark.parametrize("changes", [{"busy": "Job backup"}, {"healthy": False}])
 def test_the_instances_keep_running_while_the_cluster_is_busy_or_degraded(step, changes):
     plan = plan_upgrade(facts(step, **changes))
-    assert (plan.upgrade.step, plan.action) == (Step.WAIT, None)
+    assert (plan.upgrade.step, plan.action) == (UpgradeStep.WAIT, None)
 
 
 def test_the_cluster_is_ready_while_the_upgrade_waits_for_the_window():
-    plan = plan_upgrade(facts(Step.WAIT, window_opens=NOW + timedelta(hours=9)))
-    assert (plan.upgrade.step, plan.verdict.standing) == (Step.WAIT, Readiness.READY)
+    plan = plan_upgrade(facts(UpgradeStep.WAIT, window_opens=NOW + timedelta(hours=9)))
+    assert (plan.upgrade.step, plan.verdict.standing) == (UpgradeStep.WAIT, Readiness.READY)
 
 
 def test_the_old_data_is_released_only_after_a_backup_of_the_new_version():
-    state = facts(Step.BACK_UP_AGAIN, data_version="18")
+    state = facts(UpgradeStep.BACK_UP_AGAIN, data_version="18")
     for plan in (
         plan_upgrade(replace(state, backup=backup(phase="Failed"))),
         plan_upgrade(replace(state, backup=backup(phase="Complete", physical={"pages": "suspect"}))),
@@ -150,5 +157,5 @@ def test_the_old_data_is_released_only_after_a_backup_of_the_new_version():
 
 @pytest.mark.parametrize(("ago", "reason"), [(60, "Upgrading"), (1801, "ReplicaDown")])
 def test_a_start_that_takes_too_long_shows_the_clusters_own_verdict(ago, reason):
-    plan = plan_upgrade(facts(Step.START, ago=ago, data_version="18", healthy=False, cluster=DEGRADED))
+    plan = plan_upgrade(facts(UpgradeStep.START, ago=ago, data_version="18", healthy=False, cluster=DEGRADED))
     assert plan.verdict.reason == reason

@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 
 from matriarch.decide.backup.outcome import BackupOutcome
 from matriarch.decide.jobs import JobFacts, JobState, Phase, Result
-from matriarch.decide.migration.facts import Action, ChildFacts, MigrationFacts, Step
+from matriarch.decide.migration.facts import Action, ChildFacts, MigrationFacts, MigrationStep
 from matriarch.decide.migration.plan import holds_application, plan_migration
 from matriarch.decide.operations.holder import MIGRATION, Operation
 from matriarch.decide.restore.facts import Workload
@@ -72,10 +72,10 @@ class Model:
         if plan.action is not None:
             assert (run.number, run.step) == (facts.run.number, facts.run.step), "acted on an unrecorded step"
         if plan.action is Action.CREATE_JOB:
-            assert run.step is not Step.DEPLOY or (run.number, run.step) not in self.created
+            assert run.step is not MigrationStep.DEPLOY or (run.number, run.step) not in self.created
             self.created.add((run.number, run.step))
             self.log.append(str(run.step))
-            if run.step is Step.DEPLOY and self.outcomes.get(Step.DEPLOY, "ok") == "ok":
+            if run.step is MigrationStep.DEPLOY and self.outcomes.get(MigrationStep.DEPLOY, "ok") == "ok":
                 self.pending = 0
         elif plan.action is Action.DELETE_JOB:
             self.created.discard((run.number, run.step))
@@ -119,19 +119,23 @@ class Model:
         (Model.of(pending=0, **RESTORING), "Check", "UpToDate"),
         (Model.of(backs_up=False), "Check Deploy", "UpToDate"),
         (Model.of(rehearses=True, **RESTORING), "Check Stop Backup Rehearse Deploy Start", "UpToDate"),
-        (Model.of({Step.CHECK: "failed"}), "Check", "Boom"),
-        (Model.of({Step.CHECK: "stuck"}), "Check", "PodWaiting"),
+        (Model.of({MigrationStep.CHECK: "failed"}), "Check", "Boom"),
+        (Model.of({MigrationStep.CHECK: "stuck"}), "Check", "PodWaiting"),
         (Model.of(backup=Phase.FAILED, **RESTORING), "Check Stop Backup Start", "BackupFailed"),
-        (Model.of({Step.REHEARSE: "failed"}, rehearses=True), "Check Backup Rehearse", "Boom"),
-        (Model.of({Step.REHEARSE: "lost"}, rehearses=True), "Check Backup Rehearse", "JobFailed"),
-        (Model.of({Step.DEPLOY: "failed"}), "Check Backup Deploy", "Boom"),
-        (Model.of({Step.DEPLOY: "failed"}, selector=SHOP), "Check Stop Backup Deploy Start", "Boom"),
-        (Model.of({Step.DEPLOY: "failed"}, **RESTORING), "Check Stop Backup Deploy Restore Start Inspect", "Boom"),
-        (Model.of({Step.DEPLOY: "untouched"}, **RESTORING), "Check Stop Backup Deploy Start", "Boom"),
-        (Model.of({Step.DEPLOY: "lost"}), "Check Backup Deploy Inspect", "DeployInterrupted"),
-        (Model.of({Step.DEPLOY: "unknown"}), "Check Backup Deploy Inspect", "DeployInterrupted"),
-        (Model.of({Step.DEPLOY: "stuck"}), "Check Backup Deploy Inspect", "DeployInterrupted"),
-        (Model.of({Step.DEPLOY: "lost"}, own_tool=True), "Check Backup Deploy", "DeployInterrupted"),
+        (Model.of({MigrationStep.REHEARSE: "failed"}, rehearses=True), "Check Backup Rehearse", "Boom"),
+        (Model.of({MigrationStep.REHEARSE: "lost"}, rehearses=True), "Check Backup Rehearse", "JobFailed"),
+        (Model.of({MigrationStep.DEPLOY: "failed"}), "Check Backup Deploy", "Boom"),
+        (Model.of({MigrationStep.DEPLOY: "failed"}, selector=SHOP), "Check Stop Backup Deploy Start", "Boom"),
+        (
+            Model.of({MigrationStep.DEPLOY: "failed"}, **RESTORING),
+            "Check Stop Backup Deploy Restore Start Inspect",
+            "Boom",
+        ),
+        (Model.of({MigrationStep.DEPLOY: "untouched"}, **RESTORING), "Check Stop Backup Deploy Start", "Boom"),
+        (Model.of({MigrationStep.DEPLOY: "lost"}), "Check Backup Deploy Inspect", "DeployInterrupted"),
+        (Model.of({MigrationStep.DEPLOY: "unknown"}), "Check Backup Deploy Inspect", "DeployInterrupted"),
+        (Model.of({MigrationStep.DEPLOY: "stuck"}), "Check Backup Deploy Inspect", "DeployInterrupted"),
+        (Model.of({MigrationStep.DEPLOY: "lost"}, own_tool=True), "Check Backup Deploy", "DeployInterrupted"),
     ],
 )
 def test_steps_and_outcome(model, log, reason):
@@ -142,13 +146,13 @@ def test_steps_and_outcome(model, log, reason):
 
 
 def test_a_deploy_that_finished_but_lost_its_result_is_ready():
-    model = Model.of({Step.DEPLOY: "lost"}).until("Deploy")
+    model = Model.of({MigrationStep.DEPLOY: "lost"}).until("Deploy")
     model.pending = 0
     assert model.finish() == "UpToDate"
 
 
 def test_a_failed_restore_is_not_reported_as_restored():
-    model = Model.of({Step.DEPLOY: "failed"}, restore=Phase.FAILED, **RESTORING)
+    model = Model.of({MigrationStep.DEPLOY: "failed"}, restore=Phase.FAILED, **RESTORING)
     assert model.finish() == "Boom"
     assert not model.facts.run.restored
 
@@ -164,11 +168,11 @@ def test_a_change_cancels_a_rehearsal_but_not_a_deploy():
 
 
 def test_an_application_that_was_scaled_up_even_briefly_is_not_restored_over():
-    model = Model.of({Step.DEPLOY: "stuck"}, **RESTORING).until("Deploy")
+    model = Model.of({MigrationStep.DEPLOY: "stuck"}, **RESTORING).until("Deploy")
     model.replicas = 1
     model.step()
     model.replicas = 0
-    model.outcomes = {Step.DEPLOY: "failed"}
+    model.outcomes = {MigrationStep.DEPLOY: "failed"}
     assert model.finish() == "Boom"
     assert "Restore" not in model.log
 
@@ -204,7 +208,9 @@ ENDED = st.sampled_from([Phase.COMPLETE, Phase.COMPLETE, Phase.FAILED])
 
 
 @given(
-    outcomes=st.dictionaries(st.sampled_from([Step.REHEARSE, Step.DEPLOY, Step.INSPECT]), OUTCOMES),
+    outcomes=st.dictionaries(
+        st.sampled_from([MigrationStep.REHEARSE, MigrationStep.DEPLOY, MigrationStep.INSPECT]), OUTCOMES
+    ),
     backup=ENDED,
     restore=ENDED,
     changes=st.sets(st.integers(0, 30), max_size=3),
@@ -215,10 +221,10 @@ def test_every_run_ends_with_the_application_started_and_never_deploys_unprotect
         if tick in changes:
             model.change(revision=str(tick))
         run = model.step().run
-        assert not model.stopped or holds_application(run.step) or run.step is Step.START_APPLICATION
-        if run.step in (Step.DEPLOY, Step.RESTORE):
+        assert not model.stopped or holds_application(run.step) or run.step is MigrationStep.START_APPLICATION
+        if run.step in (MigrationStep.DEPLOY, MigrationStep.RESTORE):
             assert model.stopped
             assert backup is Phase.COMPLETE
-            assert outcomes.get(Step.REHEARSE, "ok") == "ok"
+            assert outcomes.get(MigrationStep.REHEARSE, "ok") == "ok"
     model.finish()
     assert (model.replicas, model.stopped) == (2, False)

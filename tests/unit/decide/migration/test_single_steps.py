@@ -7,7 +7,7 @@ import pytest
 
 from matriarch.decide.backup.outcome import BackupOutcome
 from matriarch.decide.jobs import JobFacts, JobState, Phase, Result
-from matriarch.decide.migration.facts import Action, ChildFacts, Failure, MigrationFacts, Run, Step
+from matriarch.decide.migration.facts import Action, ChildFacts, Failure, MigrationFacts, MigrationStep, Run
 from matriarch.decide.migration.plan import plan_migration
 from matriarch.decide.operations.holder import BACKUP, ROLLOUT, Operation
 from matriarch.decide.restore.facts import Workload
@@ -32,43 +32,47 @@ def decide(step, run=RUN, **facts):
 @pytest.mark.parametrize(
     ("step", "facts", "reason"),
     [
-        (Step.STOP_APPLICATION, {"workloads": TERMINATING, "now": LATER}, "ApplicationDoesNotStop"),
-        (Step.BACKUP, {"backup": BackupOutcome(name="b", phase=Phase.COMPLETE, databases=2)}, "OtherDatabases"),
-        (Step.BACKUP, {"restoring": "other"}, "DatabaseRestored"),
-        (Step.REHEARSE, {"restored_at": LATER}, "DatabaseRestored"),
-        (Step.DEPLOY, {"revision": "b"}, "Superseded"),
-        (Step.DEPLOY, {"workloads": SCALED_UP}, "ApplicationRestarted"),
+        (MigrationStep.STOP_APPLICATION, {"workloads": TERMINATING, "now": LATER}, "ApplicationDoesNotStop"),
+        (
+            MigrationStep.BACKUP,
+            {"backup": BackupOutcome(name="b", phase=Phase.COMPLETE, databases=2)},
+            "OtherDatabases",
+        ),
+        (MigrationStep.BACKUP, {"restoring": "other"}, "DatabaseRestored"),
+        (MigrationStep.REHEARSE, {"restored_at": LATER}, "DatabaseRestored"),
+        (MigrationStep.DEPLOY, {"revision": "b"}, "Superseded"),
+        (MigrationStep.DEPLOY, {"workloads": SCALED_UP}, "ApplicationRestarted"),
     ],
 )
 def test_an_unsafe_run_ends_before_its_deploy_starts(step, facts, reason):
     plan = decide(step, **facts)
-    assert (plan.run.step, plan.run.error.reason, plan.action) == (Step.START_APPLICATION, reason, None)
+    assert (plan.run.step, plan.run.error.reason, plan.action) == (MigrationStep.START_APPLICATION, reason, None)
 
 
 @pytest.mark.parametrize(
     ("facts", "following"),
     [
-        ({"workloads": TERMINATING}, Step.STOP_APPLICATION),
-        ({"workloads": SCALED_UP}, Step.STOP_APPLICATION),
-        ({}, Step.BACKUP),
-        ({"backs_up": False}, Step.DEPLOY),
+        ({"workloads": TERMINATING}, MigrationStep.STOP_APPLICATION),
+        ({"workloads": SCALED_UP}, MigrationStep.STOP_APPLICATION),
+        ({}, MigrationStep.BACKUP),
+        ({"backs_up": False}, MigrationStep.DEPLOY),
     ],
 )
 def test_the_run_waits_until_no_pod_of_the_application_can_write(facts, following):
-    assert decide(Step.STOP_APPLICATION, **facts).run.step is following
+    assert decide(MigrationStep.STOP_APPLICATION, **facts).run.step is following
 
 
 @pytest.mark.parametrize(
     ("facts", "following"),
     [
-        ({}, Step.RESTORE),
-        ({"revision": "b"}, Step.RESTORE),
-        ({"job_has_pods": True}, Step.DEPLOY),
-        ({"workloads": SCALED_UP}, Step.START_APPLICATION),
+        ({}, MigrationStep.RESTORE),
+        ({"revision": "b"}, MigrationStep.RESTORE),
+        ({"job_has_pods": True}, MigrationStep.DEPLOY),
+        ({"workloads": SCALED_UP}, MigrationStep.START_APPLICATION),
     ],
 )
 def test_a_deploy_whose_job_disappears_is_not_repeated(facts, following):
-    plan = decide(Step.DEPLOY, decide(Step.DEPLOY, job=ACTIVE).run, **facts)
+    plan = decide(MigrationStep.DEPLOY, decide(MigrationStep.DEPLOY, job=ACTIVE).run, **facts)
     assert (plan.run.step, plan.action) == (following, None)
 
 
@@ -82,14 +86,14 @@ def test_a_deploy_whose_job_disappears_is_not_repeated(facts, following):
     ],
 )
 def test_the_backup_is_restored_only_while_the_application_is_stopped(facts, action, restored):
-    plan = decide(Step.RESTORE, FAILED_RUN, **facts)
+    plan = decide(MigrationStep.RESTORE, FAILED_RUN, **facts)
     assert (plan.action, plan.run.restored) == (action, restored)
 
 
 def test_a_restore_that_the_user_deletes_is_not_created_again():
-    running = decide(Step.RESTORE, FAILED_RUN, restore=ChildFacts(name="r", phase=Phase.RUNNING)).run
-    assert running.step is Step.RESTORE
-    plan = decide(Step.RESTORE, running)
+    running = decide(MigrationStep.RESTORE, FAILED_RUN, restore=ChildFacts(name="r", phase=Phase.RUNNING)).run
+    assert running.step is MigrationStep.RESTORE
+    plan = decide(MigrationStep.RESTORE, running)
     assert (plan.action, plan.step_failure.reason) == (None, "RestoreFailed")
 
 
@@ -105,7 +109,7 @@ def test_a_restore_that_the_user_deletes_is_not_created_again():
     ],
 )
 def test_an_interrupted_deploy_succeeds_only_if_the_history_proves_it(restored, facts, reason):
-    assert decide(Step.INSPECT, replace(FAILED_RUN, restored=restored), **facts).verdict.reason == reason
+    assert decide(MigrationStep.INSPECT, replace(FAILED_RUN, restored=restored), **facts).verdict.reason == reason
 
 
 def test_runs_are_numbered_so_that_their_jobs_get_new_names():
@@ -118,13 +122,13 @@ CHECKED = {"job": SUCCEEDED, "result": Result(ok=True), "pending": 1}
 @pytest.mark.parametrize(
     ("step", "facts", "other", "reason"),
     [
-        (Step.CHECK, {}, BACKUP, "Checking"),
-        (Step.CHECK, {}, ROLLOUT, "ClusterNotReady"),
-        (Step.CHECK, CHECKED, BACKUP, "BackupInProgress"),
-        (Step.CHECK, CHECKED | {"backs_up": False}, BACKUP, "StoppingApplication"),
-        (Step.CHECK, CHECKED | {"pending": 0}, ROLLOUT, "UpToDate"),
-        (Step.DEPLOY, {}, ROLLOUT, "ClusterNotReady"),
-        (Step.DEPLOY, {"job": ACTIVE}, ROLLOUT, "Deploying"),
+        (MigrationStep.CHECK, {}, BACKUP, "Checking"),
+        (MigrationStep.CHECK, {}, ROLLOUT, "ClusterNotReady"),
+        (MigrationStep.CHECK, CHECKED, BACKUP, "BackupInProgress"),
+        (MigrationStep.CHECK, CHECKED | {"backs_up": False}, BACKUP, "StoppingApplication"),
+        (MigrationStep.CHECK, CHECKED | {"pending": 0}, ROLLOUT, "UpToDate"),
+        (MigrationStep.DEPLOY, {}, ROLLOUT, "ClusterNotReady"),
+        (MigrationStep.DEPLOY, {"job": ACTIVE}, ROLLOUT, "Deploying"),
     ],
 )
 def test_a_run_waits_only_where_it_must(step, facts, other, reason):

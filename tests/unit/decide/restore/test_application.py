@@ -10,7 +10,7 @@ import pytest
 from matriarch.decide.backup.outcome import BackupOutcome
 from matriarch.decide.jobs import JobState, Phase
 from matriarch.decide.restore.application import refuses_clients
-from matriarch.decide.restore.facts import STEPS, ClientAccess, Mode, RestoreFacts, Step, StepState
+from matriarch.decide.restore.facts import STEPS, ClientAccess, Mode, RestoreFacts, RestoreStep, StepState
 from matriarch.decide.restore.plan import plan_restore
 from tests.unit.support.restore_world import (
     CLOSED,
@@ -37,14 +37,16 @@ TOLD = ClientAccess(requested_by="r1")
 
 @pytest.mark.parametrize("mode", IN_PLACE)
 def test_the_application_is_scaled_to_nothing_and_waited_for(mode: Mode) -> None:
-    assert plan_restore(facts(mode, Step.STOP_APPLICATION)).step is Step.CLOSE, "nothing is named"
-    runs = plan_restore(facts(mode, Step.STOP_APPLICATION, workloads=(SHOP, replace(SHOP, name="jobs", replicas=0))))
-    assert (runs.step, runs.scale) == (Step.STOP_APPLICATION, (SHOP,)), "what does not run is left alone"
-    ends = plan_restore(facts(mode, Step.STOP_APPLICATION, workloads=(replace(STOPPED, there=1),)))
-    assert (ends.step, acts(ends)) == (Step.STOP_APPLICATION, False)
+    assert plan_restore(facts(mode, RestoreStep.STOP_APPLICATION)).step is RestoreStep.CLOSE, "nothing is named"
+    runs = plan_restore(
+        facts(mode, RestoreStep.STOP_APPLICATION, workloads=(SHOP, replace(SHOP, name="jobs", replicas=0)))
+    )
+    assert (runs.step, runs.scale) == (RestoreStep.STOP_APPLICATION, (SHOP,)), "what does not run is left alone"
+    ends = plan_restore(facts(mode, RestoreStep.STOP_APPLICATION, workloads=(replace(STOPPED, there=1),)))
+    assert (ends.step, acts(ends)) == (RestoreStep.STOP_APPLICATION, False)
     assert "Deployment shop" in ends.verdict.message
-    assert plan_restore(facts(mode, Step.STOP_APPLICATION, workloads=(STOPPED,))).step is Step.CLOSE
-    again = plan_restore(facts(mode, Step.STOP_APPLICATION, workloads=(replace(STOPPED, replicas=2),)))
+    assert plan_restore(facts(mode, RestoreStep.STOP_APPLICATION, workloads=(STOPPED,))).step is RestoreStep.CLOSE
+    again = plan_restore(facts(mode, RestoreStep.STOP_APPLICATION, workloads=(replace(STOPPED, replicas=2),)))
     assert again.scale, "somebody started it meanwhile"
 
 
@@ -58,33 +60,39 @@ def test_nothing_goes_on_before_every_instance_that_answers_refuses_clients(mode
         {**ALL_CLOSED, "orders-2": TOLD},
         {"orders-1": CLOSED},
     ):
-        plan = plan_restore(facts(mode, Step.CLOSE, hold=LEADS, client_access=doors))
-        assert (plan.step, plan.verdict.reason, acts(plan)) == (Step.CLOSE, "ClosingDoor", False), doors
+        plan = plan_restore(facts(mode, RestoreStep.CLOSE, hold=LEADS, client_access=doors))
+        assert (plan.step, plan.verdict.reason, acts(plan)) == (RestoreStep.CLOSE, "ClosingDoor", False), doors
     for doors in (ALL_CLOSED, {"orders-2": CLOSED}, {"orders-1": TOLD, "orders-2": CLOSED}):
-        plan = plan_restore(facts(mode, Step.CLOSE, hold=LEADS, client_access=doors))
-        assert plan.step is Step.SAFETY, "a replica that is being copied has no door to close"
-    old = plan_restore(facts(mode, Step.CLOSE, hold=LEADS, client_access=ALL_CLOSED, unaware=("orders-3",)))
-    assert (old.step, old.verdict.reason) == (Step.CLOSE, "AgentsNotReady")
+        plan = plan_restore(facts(mode, RestoreStep.CLOSE, hold=LEADS, client_access=doors))
+        assert plan.step is RestoreStep.SAFETY, "a replica that is being copied has no door to close"
+    old = plan_restore(facts(mode, RestoreStep.CLOSE, hold=LEADS, client_access=ALL_CLOSED, unaware=("orders-3",)))
+    assert (old.step, old.verdict.reason) == (RestoreStep.CLOSE, "AgentsNotReady")
 
 
 def test_what_cannot_be_backed_up_is_not_asked_to_close_its_door() -> None:
-    assert plan_restore(facts(Mode.REPLACE, Step.CLOSE, skip_safety=True)).step is Step.SAFETY
+    assert plan_restore(facts(Mode.REPLACE, RestoreStep.CLOSE, skip_safety=True)).step is RestoreStep.SAFETY
 
 
 @pytest.mark.parametrize(
     ("given", "reason"),
     [
-        (facts(Mode.IN_PLACE, Step.STOP_APPLICATION, workloads=(SHOP,), step_started=LATE), "ApplicationDoesNotStop"),
-        (facts(Mode.IN_PLACE, Step.CLOSE, hold=LEADS, client_access=ALL_OPEN, step_started=LATE), "DoorDoesNotClose"),
         (
-            facts(Mode.REPLACE, Step.CLOSE, hold=LEADS, unaware=("orders-1",), step_started=LATE),
+            facts(Mode.IN_PLACE, RestoreStep.STOP_APPLICATION, workloads=(SHOP,), step_started=LATE),
+            "ApplicationDoesNotStop",
+        ),
+        (
+            facts(Mode.IN_PLACE, RestoreStep.CLOSE, hold=LEADS, client_access=ALL_OPEN, step_started=LATE),
+            "DoorDoesNotClose",
+        ),
+        (
+            facts(Mode.REPLACE, RestoreStep.CLOSE, hold=LEADS, unaware=("orders-1",), step_started=LATE),
             "AgentsNotReady",
         ),
-        (facts(Mode.IN_PLACE, Step.CLOSE, hold=LEADS, target=replace(TARGET, uid="t2")), "TargetDeleted"),
+        (facts(Mode.IN_PLACE, RestoreStep.CLOSE, hold=LEADS, target=replace(TARGET, uid="t2")), "TargetDeleted"),
         (
             facts(
                 Mode.IN_PLACE,
-                Step.SAFETY,
+                RestoreStep.SAFETY,
                 safety=BackupOutcome(phase=Phase.PENDING, waiting="Its Pod has no node."),
                 step_started=LATE,
             ),
@@ -93,7 +101,7 @@ def test_what_cannot_be_backed_up_is_not_asked_to_close_its_door() -> None:
         (
             facts(
                 Mode.IN_PLACE,
-                Step.RESTORE,
+                RestoreStep.RESTORE,
                 work=work(JobState.ACTIVE, job={"waiting": "no node", "pending": HOUR}),
                 step_started=LATE,
             ),
@@ -101,7 +109,9 @@ def test_what_cannot_be_backed_up_is_not_asked_to_close_its_door() -> None:
         ),
         (
             facts(
-                Mode.IN_PLACE, Step.VERIFY, work=work(JobState.ACTIVE, job={"waiting": "no Secret", "pending": HOUR})
+                Mode.IN_PLACE,
+                RestoreStep.VERIFY,
+                work=work(JobState.ACTIVE, job={"waiting": "no Secret", "pending": HOUR}),
             ),
             "PodWaiting",
         ),
@@ -122,10 +132,10 @@ def test_a_pod_that_is_sent_away_after_hours_has_its_time_to_find_another_node(m
     between = work(JobState.ACTIVE, job={"waiting": "It has no Pod now."}, began=True)
     hold = replace(LEADS, restore="r1") if mode is Mode.REPLACE else LEADS
     for at_work in (moved, between):
-        given = facts(mode, Step.RESTORE, hold=hold, work=at_work, step_started=LATE)
+        given = facts(mode, RestoreStep.RESTORE, hold=hold, work=at_work, step_started=LATE)
         assert plan_restore(given).phase is Phase.RUNNING
     safety = BackupOutcome(phase=Phase.RUNNING, waiting="Its Pod has no node.", progress_at=NOW - MINUTE)
-    given = facts(mode, Step.SAFETY, safety=safety, step_started=LATE)
+    given = facts(mode, RestoreStep.SAFETY, safety=safety, step_started=LATE)
     assert plan_restore(given).phase is Phase.RUNNING
     assert plan_restore(replace(given, safety=replace(safety, progress_at=NOW - HOUR))).phase is Phase.FAILED
 
@@ -134,7 +144,7 @@ def test_a_selector_that_matches_nothing_is_said_before_anything_is_done() -> No
     plan = plan_restore(facts(Mode.IN_PLACE, selects="app=shop"))
     assert (plan.phase, plan.verdict.reason, acts(plan)) == (Phase.PENDING, "MissingApplication", False)
     assert "app=shop" in plan.verdict.message
-    assert plan_restore(facts(Mode.IN_PLACE, selects="app=shop", workloads=(SHOP,))).step is Step.VERIFY
+    assert plan_restore(facts(Mode.IN_PLACE, selects="app=shop", workloads=(SHOP,))).step is RestoreStep.VERIFY
 
 
 @pytest.mark.parametrize("mode", IN_PLACE)
@@ -145,15 +155,17 @@ def test_clients_and_the_application_come_back(mode: Mode) -> None:
         {"orders-2": ClientAccess(requested_by="r1", lets_in=True)},
         {"orders-1": OPEN},
     ):
-        waits = plan_restore(facts(mode, Step.OPEN, hold=LEADS, client_access=doors))
-        assert (waits.step, acts(waits)) == (Step.OPEN, False)
-    opened = plan_restore(facts(mode, Step.OPEN, hold=LEADS, client_access=ALL_OPEN, workloads=(STOPPED,)))
-    assert opened.step is Step.START_APPLICATION
-    silent = plan_restore(facts(mode, Step.OPEN, hold=LEADS, step_started=LATE))
-    assert silent.step is Step.START_APPLICATION, "the data is there: the application need not wait for an answer"
-    assert plan_restore(facts(mode, Step.START_APPLICATION, hold=LEADS, workloads=(STOPPED,))).start
+        waits = plan_restore(facts(mode, RestoreStep.OPEN, hold=LEADS, client_access=doors))
+        assert (waits.step, acts(waits)) == (RestoreStep.OPEN, False)
+    opened = plan_restore(facts(mode, RestoreStep.OPEN, hold=LEADS, client_access=ALL_OPEN, workloads=(STOPPED,)))
+    assert opened.step is RestoreStep.START_APPLICATION
+    silent = plan_restore(facts(mode, RestoreStep.OPEN, hold=LEADS, step_started=LATE))
+    assert silent.step is RestoreStep.START_APPLICATION, (
+        "the data is there: the application need not wait for an answer"
+    )
+    assert plan_restore(facts(mode, RestoreStep.START_APPLICATION, hold=LEADS, workloads=(STOPPED,))).start
     left = replace(STOPPED, stopped_by="r0")
-    done = plan_restore(facts(mode, Step.START_APPLICATION, hold=LEADS, workloads=(left, SHOP)))
+    done = plan_restore(facts(mode, RestoreStep.START_APPLICATION, hold=LEADS, workloads=(left, SHOP)))
     assert done.phase is Phase.COMPLETE
 
 
@@ -162,9 +174,9 @@ def test_clients_are_kept_out_from_before_the_safety_backup_until_the_data_is_re
     out = {step for step in STEPS[mode] if refuses_clients(before(mode, step))}
     steps = STEPS[mode]
     if mode.in_place:
-        assert out == set(steps[steps.index(Step.CLOSE) : steps.index(Step.OPEN)])
-        assert Step.SAFETY in out
-        assert Step.RESTORE in out
+        assert out == set(steps[steps.index(RestoreStep.CLOSE) : steps.index(RestoreStep.OPEN)])
+        assert RestoreStep.SAFETY in out
+        assert RestoreStep.RESTORE in out
     else:
         assert out == set()
     assert not refuses_clients({})

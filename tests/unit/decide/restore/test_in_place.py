@@ -12,7 +12,7 @@ from matriarch.decide.backup.outcome import BackupOutcome, backup_outcome
 from matriarch.decide.jobs import JobState, Phase
 from matriarch.decide.objects import rfc3339
 from matriarch.decide.restore.application import refuses_clients
-from matriarch.decide.restore.facts import Mode, RestoreFacts, RestorePlan, Step
+from matriarch.decide.restore.facts import Mode, RestoreFacts, RestorePlan, RestoreStep
 from matriarch.decide.restore.plan import READY_WITHIN, plan_restore
 from tests.unit.support.restore_world import (
     COUNTS,
@@ -33,67 +33,73 @@ from tests.unit.support.restore_world import (
 
 
 def test_the_steps_of_a_recovery_in_place() -> None:
-    def at(step: Step, **given: Any) -> RestorePlan:
+    def at(step: RestoreStep, **given: Any) -> RestorePlan:
         return plan_restore(facts(Mode.REPLACE, step, **{"system": "8", **given}))
 
     checked = plan_restore(facts(Mode.REPLACE))
-    assert (checked.step, checked.note_target) == (Step.VERIFY, "t1")
-    assert at(Step.VERIFY, work=work(JobState.SUCCEEDED, result=OK)).step is Step.STOP_APPLICATION
-    assert at(Step.SAFETY).create_safety
-    assert at(Step.SAFETY, safety=BackupOutcome(phase=Phase.COMPLETE)).step is Step.STOP
-    skipped = at(Step.SAFETY, skip_safety=True, target=replace(TARGET, ready=False))
-    assert (skipped.step, skipped.create_safety) == (Step.STOP, False)
-    assert at(Step.STOP, hold=LEADS, room=10, size=10).suspend
-    assert at(Step.STOP, hold=LEADS, room=None, size=10).suspend, "an agent that does not answer is not asked twice"
-    old = at(Step.STOP, hold=LEADS, unaware=("orders-3",))
-    assert (old.step, old.verdict.reason, acts(old)) == (Step.STOP, "AgentsNotReady", False)
+    assert (checked.step, checked.note_target) == (RestoreStep.VERIFY, "t1")
+    assert at(RestoreStep.VERIFY, work=work(JobState.SUCCEEDED, result=OK)).step is RestoreStep.STOP_APPLICATION
+    assert at(RestoreStep.SAFETY).create_safety
+    assert at(RestoreStep.SAFETY, safety=BackupOutcome(phase=Phase.COMPLETE)).step is RestoreStep.STOP
+    skipped = at(RestoreStep.SAFETY, skip_safety=True, target=replace(TARGET, ready=False))
+    assert (skipped.step, skipped.create_safety) == (RestoreStep.STOP, False)
+    assert at(RestoreStep.STOP, hold=LEADS, room=10, size=10).suspend
+    assert at(RestoreStep.STOP, hold=LEADS, room=None, size=10).suspend, (
+        "an agent that does not answer is not asked twice"
+    )
+    old = at(RestoreStep.STOP, hold=LEADS, unaware=("orders-3",))
+    assert (old.step, old.verdict.reason, acts(old)) == (RestoreStep.STOP, "AgentsNotReady", False)
     gone = replace(COUNTS, restore="r0", lost=True, instance="orders-3", volume=True)
-    assert at(Step.STOP, hold=gone, skip_safety=True).suspend, "what another Restore brought was lost with its volume"
-    stops = at(Step.STOP, hold=SUSPENDED, pods=("orders-1",), step_started=NOW - HOUR, stopping_since=None)
-    assert (stops.step, acts(stops)) == (Step.STOP, False)
+    assert at(RestoreStep.STOP, hold=gone, skip_safety=True).suspend, (
+        "what another Restore brought was lost with its volume"
+    )
+    stops = at(RestoreStep.STOP, hold=SUSPENDED, pods=("orders-1",), step_started=NOW - HOUR, stopping_since=None)
+    assert (stops.step, acts(stops)) == (RestoreStep.STOP, False)
     assert "orders-1" in stops.verdict.message
-    assert at(Step.STOP, hold=SUSPENDED).step is Step.RESTORE
-    made = at(Step.RESTORE, hold=SUSPENDED)
-    begins = at(Step.RESTORE, hold=SUSPENDED, work=work(JobState.ACTIVE, job={"waiting": "no node"}))
+    assert at(RestoreStep.STOP, hold=SUSPENDED).step is RestoreStep.RESTORE
+    made = at(RestoreStep.RESTORE, hold=SUSPENDED)
+    begins = at(RestoreStep.RESTORE, hold=SUSPENDED, work=work(JobState.ACTIVE, job={"waiting": "no node"}))
     assert begins.phase is Phase.RUNNING
-    assert made.make_job is Step.RESTORE
-    assert at(Step.RESTORE, hold=SUSPENDED, work=work(JobState.SUCCEEDED, result=OK)).step is Step.START
-    assert at(Step.START, hold=SUSPENDED).lift
-    assert not acts(at(Step.START, hold=COUNTS)), "its status may be of before"
-    late = at(Step.START, hold=NEWER, target=replace(TARGET, system="7"))
+    assert made.make_job is RestoreStep.RESTORE
+    assert at(RestoreStep.RESTORE, hold=SUSPENDED, work=work(JobState.SUCCEEDED, result=OK)).step is RestoreStep.START
+    assert at(RestoreStep.START, hold=SUSPENDED).lift
+    assert not acts(at(RestoreStep.START, hold=COUNTS)), "its status may be of before"
+    late = at(RestoreStep.START, hold=NEWER, target=replace(TARGET, system="7"))
     assert (late.phase, acts(late)) == (Phase.RUNNING, False), "its status is of before"
-    assert at(Step.START, hold=NEWER, target=replace(TARGET, system="8")).step is Step.OPEN
-    done = at(Step.START_APPLICATION, hold=NEWER, target=replace(TARGET, system="8"))
+    assert at(RestoreStep.START, hold=NEWER, target=replace(TARGET, system="8")).step is RestoreStep.OPEN
+    done = at(RestoreStep.START_APPLICATION, hold=NEWER, target=replace(TARGET, system="8"))
     assert done.phase is Phase.COMPLETE
     assert "kept on orders-2" in done.verdict.message
     assert "folder" not in done.verdict.message
-    left = at(Step.START_APPLICATION, hold=NEWER, target=replace(TARGET, system="8"), left="prod/orders-7")
+    left = at(RestoreStep.START_APPLICATION, hold=NEWER, target=replace(TARGET, system="8"), left="prod/orders-7")
     assert "remain in the folder prod/orders-7 of the backup stores" in left.verdict.message
 
 
 def test_a_controller_that_was_away_takes_nothing_from_the_time_to_start() -> None:
-    plan = plan_restore(facts(Mode.REPLACE, Step.START, system="8", hold=SUSPENDED))
-    long_ago = {"name": str(Step.START), "state": "running", "startedAt": "2020-01-01T00:00:00Z"}
+    plan = plan_restore(facts(Mode.REPLACE, RestoreStep.START, system="8", hold=SUSPENDED))
+    long_ago = {"name": str(RestoreStep.START), "state": "running", "startedAt": "2020-01-01T00:00:00Z"}
     restore = {"metadata": {"name": "back"}, "status": {"steps": [long_ago]}}
     status = restore_status(restore, plan, Mode.REPLACE, now=NOW, job=None, safety="back-before", report=None)
-    (start,) = (step for step in status["steps"] if step["name"] == Step.START)
+    (start,) = (step for step in status["steps"] if step["name"] == RestoreStep.START)
     assert start["startedAt"] == rfc3339(NOW)
 
 
 def test_a_cluster_with_bad_pages_is_restored_and_its_safety_backup_not_taken_for_good() -> None:
     status = {"phase": "Complete", "physical": {"pages": "suspect"}}
     safety = backup_outcome("safety", {"kind": "Backup", "metadata": {"name": "back-before"}, "status": status})
-    plan = plan_restore(facts(Mode.REPLACE, Step.SAFETY, safety=safety))
-    assert plan.step is Step.STOP
-    steps = [{"name": str(step), "state": str(state)} for step, state in before(Mode.REPLACE, Step.SAFETY).items()]
+    plan = plan_restore(facts(Mode.REPLACE, RestoreStep.SAFETY, safety=safety))
+    assert plan.step is RestoreStep.STOP
+    steps = [
+        {"name": str(step), "state": str(state)} for step, state in before(Mode.REPLACE, RestoreStep.SAFETY).items()
+    ]
     status = {"steps": steps}
-    for now in (plan, plan_restore(facts(Mode.REPLACE, Step.STOP, hold=SUSPENDED))):  # it stays
+    for now in (plan, plan_restore(facts(Mode.REPLACE, RestoreStep.STOP, hold=SUSPENDED))):  # it stays
         restore = {"metadata": {"name": "back"}, "status": status}
         status = restore_status(restore, now, Mode.REPLACE, now=NOW, job=None, safety="back-before", report=None)
         (said,) = (step["message"] for step in status["steps"] if "message" in step)
         assert "Pages of the safety backup back-before failed" in said
     served = replace(TARGET, system="8")
-    done = plan_restore(facts(Mode.REPLACE, Step.START_APPLICATION, hold=NEWER, target=served, safety=safety))
+    done = plan_restore(facts(Mode.REPLACE, RestoreStep.START_APPLICATION, hold=NEWER, target=served, safety=safety))
     assert done.phase is Phase.COMPLETE
     assert said in done.verdict.message
 
@@ -102,34 +108,42 @@ def test_a_cluster_with_bad_pages_is_restored_and_its_safety_backup_not_taken_fo
     ("given", "reason"),
     [
         pytest.param(
-            facts(Mode.REPLACE, Step.STOP, hold=LEADS, room=(1 << 30) - 1, size=1 << 30), "NoRoom", id="a full volume"
-        ),
-        pytest.param(facts(Mode.REPLACE, Step.STOP, hold=replace(LEADS, volume=False)), "NoVolume", id="a lost volume"),
-        pytest.param(
-            facts(Mode.REPLACE, Step.STOP, hold=replace(LEADS, restore="r2")), "AnotherRestore", id="held by another"
+            facts(Mode.REPLACE, RestoreStep.STOP, hold=LEADS, room=(1 << 30) - 1, size=1 << 30),
+            "NoRoom",
+            id="a full volume",
         ),
         pytest.param(
-            facts(Mode.REPLACE, Step.STOP, hold=None, step_started=NOW - HOUR),
+            facts(Mode.REPLACE, RestoreStep.STOP, hold=replace(LEADS, volume=False)), "NoVolume", id="a lost volume"
+        ),
+        pytest.param(
+            facts(Mode.REPLACE, RestoreStep.STOP, hold=replace(LEADS, restore="r2")),
+            "AnotherRestore",
+            id="held by another",
+        ),
+        pytest.param(
+            facts(Mode.REPLACE, RestoreStep.STOP, hold=None, step_started=NOW - HOUR),
             "LeaseUnreadable",
             id="no Lease for long",
         ),
         pytest.param(
-            facts(Mode.REPLACE, Step.STOP, hold=SUSPENDED, pods=("orders-3",), stopping_since=NOW - HOUR),
+            facts(Mode.REPLACE, RestoreStep.STOP, hold=SUSPENDED, pods=("orders-3",), stopping_since=NOW - HOUR),
             "InstancesDoNotStop",
             id="a node that is away",
         ),
         pytest.param(
-            facts(Mode.REPLACE, Step.STOP, hold=LEADS, unaware=("orders-3",), step_started=NOW - HOUR),
+            facts(Mode.REPLACE, RestoreStep.STOP, hold=LEADS, unaware=("orders-3",), step_started=NOW - HOUR),
             "AgentsNotReady",
             id="an agent of an older version",
         ),
         pytest.param(
-            facts(Mode.REPLACE, Step.RESTORE, hold=LEADS, work=work(JobState.ACTIVE)), "HoldLost", id="somebody leads"
+            facts(Mode.REPLACE, RestoreStep.RESTORE, hold=LEADS, work=work(JobState.ACTIVE)),
+            "HoldLost",
+            id="somebody leads",
         ),
         pytest.param(
             facts(
                 Mode.REPLACE,
-                Step.RESTORE,
+                RestoreStep.RESTORE,
                 hold=SUSPENDED,
                 step_started=NOW - HOUR,
                 work=work(JobState.ACTIVE, job={"waiting": "no node", "pending": HOUR}),
@@ -140,7 +154,7 @@ def test_a_cluster_with_bad_pages_is_restored_and_its_safety_backup_not_taken_fo
         pytest.param(
             facts(
                 Mode.REPLACE,
-                Step.RESTORE,
+                RestoreStep.RESTORE,
                 hold=SUSPENDED,
                 step_started=NOW - HOUR,
                 work=work(JobState.ACTIVE, job={"waiting": "Job job-1 has no Pod now.", "podless": NOW - HOUR}),
@@ -149,15 +163,17 @@ def test_a_cluster_with_bad_pages_is_restored_and_its_safety_backup_not_taken_fo
             id="a quota allows no Pod",
         ),
         pytest.param(
-            facts(Mode.REPLACE, Step.RESTORE, hold=SUSPENDED, work=work(JobState.FAILED, result=WRONG_KEY)),
+            facts(Mode.REPLACE, RestoreStep.RESTORE, hold=SUSPENDED, work=work(JobState.FAILED, result=WRONG_KEY)),
             "WrongKey",
             id="the Job fails",
         ),
         pytest.param(
-            facts(Mode.REPLACE, Step.RESTORE, hold=SUSPENDED, work=work(None, made=3)), "JobVanished", id="it vanishes"
+            facts(Mode.REPLACE, RestoreStep.RESTORE, hold=SUSPENDED, work=work(None, made=3)),
+            "JobVanished",
+            id="it vanishes",
         ),
         pytest.param(
-            facts(Mode.REPLACE, Step.START, hold=LEADS, system="8"), "HoldLost", id="a Lease from an older copy"
+            facts(Mode.REPLACE, RestoreStep.START, hold=LEADS, system="8"), "HoldLost", id="a Lease from an older copy"
         ),
     ],
 )
@@ -169,20 +185,22 @@ def test_a_recovery_in_place_that_fails_has_replaced_nothing(given: RestoreFacts
     assert plan.finished
 
 
-@pytest.mark.parametrize(("room", "step"), [((1 << 30) - 1, Step.VERIFY), (1 << 30, Step.STOP_APPLICATION)])
-def test_a_full_volume_is_found_before_anybody_is_stopped_or_refused(room: int, step: Step) -> None:
+@pytest.mark.parametrize(
+    ("room", "step"), [((1 << 30) - 1, RestoreStep.VERIFY), (1 << 30, RestoreStep.STOP_APPLICATION)]
+)
+def test_a_full_volume_is_found_before_anybody_is_stopped_or_refused(room: int, step: RestoreStep) -> None:
     done = work(JobState.SUCCEEDED, result=replace(OK, least=1 << 30))
-    plan = plan_restore(facts(Mode.REPLACE, Step.VERIFY, hold=LEADS, room=room, work=done))
+    plan = plan_restore(facts(Mode.REPLACE, RestoreStep.VERIFY, hold=LEADS, room=room, work=done))
     assert plan.step is step
-    if step is Step.VERIFY:
+    if step is RestoreStep.VERIFY:
         assert (plan.phase, plan.verdict.reason) == (Phase.FAILED, "NoRoom")
         assert "keeps its existing data" in plan.verdict.message
         assert not refuses_clients(plan.steps)
-        assert Step.STOP_APPLICATION not in plan.steps
+        assert RestoreStep.STOP_APPLICATION not in plan.steps
 
 
 def test_a_cluster_that_does_not_start_on_what_was_restored_is_told_where_the_rest_is() -> None:
-    at = facts(Mode.REPLACE, Step.START, hold=COUNTS, system="8", step_started=NOW - READY_WITHIN - MINUTE)
+    at = facts(Mode.REPLACE, RestoreStep.START, hold=COUNTS, system="8", step_started=NOW - READY_WITHIN - MINUTE)
     plan = plan_restore(at)
     assert (plan.phase, plan.verdict.reason) == (Phase.FAILED, "ClusterNotReady")
     assert "replaced data is kept" in plan.verdict.message
@@ -190,17 +208,17 @@ def test_a_cluster_that_does_not_start_on_what_was_restored_is_told_where_the_re
 
 def test_a_restore_in_place_is_not_over_while_large_replicas_are_copied() -> None:
     waits = replace(TARGET, system="7", ready=False)
-    at = facts(Mode.REPLACE, Step.START, hold=NEWER, system="8", step_started=NOW - 3 * HOUR, target=waits)
+    at = facts(Mode.REPLACE, RestoreStep.START, hold=NEWER, system="8", step_started=NOW - 3 * HOUR, target=waits)
     assert plan_restore(at).phase is Phase.RUNNING
     assert plan_restore(replace(at, step_started=NOW - 25 * HOUR)).phase is Phase.FAILED
 
 
 def test_a_cluster_that_is_deleted_when_its_new_data_counts_is_told_so() -> None:
     for hold in (COUNTS, NEWER):
-        plan = plan_restore(facts(Mode.REPLACE, Step.START, hold=hold, system="8", target=None))
+        plan = plan_restore(facts(Mode.REPLACE, RestoreStep.START, hold=hold, system="8", target=None))
         assert (plan.phase, plan.verdict.reason) == (Phase.FAILED, "TargetDeleted")
         assert "starts on that data" in plan.verdict.message
-    before = plan_restore(facts(Mode.REPLACE, Step.START, hold=SUSPENDED, system="8", target=None))
+    before = plan_restore(facts(Mode.REPLACE, RestoreStep.START, hold=SUSPENDED, system="8", target=None))
     assert "Nothing was restored" in before.verdict.message
 
 
@@ -209,6 +227,6 @@ def test_what_another_restore_is_about_is_not_taken_over() -> None:
         (replace(SUSPENDED, restore="r0"), "has suspended orders"),
         (replace(COUNTS, restore="r0"), "is starting on"),
     ):
-        plan = plan_restore(facts(Mode.REPLACE, Step.STOP, hold=hold))
+        plan = plan_restore(facts(Mode.REPLACE, RestoreStep.STOP, hold=hold))
         assert (plan.phase, plan.verdict.reason, acts(plan)) == (Phase.FAILED, "AnotherRestore", False)
         assert says in plan.verdict.message

@@ -10,7 +10,7 @@ import pytest
 from matriarch.decide.backup.outcome import BackupOutcome
 from matriarch.decide.jobs import JobState, Phase, Result
 from matriarch.decide.operations.holder import BACKUP, MIGRATION, Operation
-from matriarch.decide.restore.facts import Mode, RestoreFacts, Step, StepState
+from matriarch.decide.restore.facts import Mode, RestoreFacts, RestoreStep, StepState
 from matriarch.decide.restore.plan import READY_WITHIN, plan_restore
 from matriarch.decide.verdict import Readiness, Verdict
 from tests.unit.support.restore_world import (
@@ -66,7 +66,7 @@ def test_what_is_refused_is_refused_before_anything_is_done(given: RestoreFacts,
     assert (plan.phase, plan.verdict.standing, plan.verdict.reason) == (Phase.FAILED, Readiness.STALLED, reason)
     assert plan.finished
     assert not acts(plan)
-    assert plan.steps == {Step.CHECK: StepState.FAILED}
+    assert plan.steps == {RestoreStep.CHECK: StepState.FAILED}
 
 
 @pytest.mark.parametrize(
@@ -127,55 +127,57 @@ def test_a_backup_that_gets_on_is_waited_for_however_long_it_takes() -> None:
 
 
 def test_the_steps_of_a_restore_into_a_new_cluster() -> None:
-    assert plan_restore(facts()).steps == {Step.CHECK: StepState.DONE, Step.VERIFY: StepState.RUNNING}
-    assert plan_restore(facts(later="other")).step is Step.VERIFY, "the first come is served"
-    assert plan_restore(facts(step=Step.VERIFY)).make_job is Step.VERIFY
-    verified = plan_restore(facts(step=Step.VERIFY, work=work(JobState.SUCCEEDED, result=OK)))
-    assert verified.step is Step.CREATE
-    assert plan_restore(facts(step=Step.CREATE)).create_cluster
-    made = plan_restore(facts(step=Step.CREATE, target=MADE, target_uid=None))
-    assert (made.step, made.note_target) == (Step.READY, "t1")
-    assert plan_restore(facts(step=Step.READY)).step is Step.RESTORE
-    assert plan_restore(facts(step=Step.RESTORE)).make_job is Step.RESTORE
-    done = plan_restore(facts(step=Step.RESTORE, work=work(JobState.SUCCEEDED, result=OK)))
+    assert plan_restore(facts()).steps == {RestoreStep.CHECK: StepState.DONE, RestoreStep.VERIFY: StepState.RUNNING}
+    assert plan_restore(facts(later="other")).step is RestoreStep.VERIFY, "the first come is served"
+    assert plan_restore(facts(step=RestoreStep.VERIFY)).make_job is RestoreStep.VERIFY
+    verified = plan_restore(facts(step=RestoreStep.VERIFY, work=work(JobState.SUCCEEDED, result=OK)))
+    assert verified.step is RestoreStep.CREATE
+    assert plan_restore(facts(step=RestoreStep.CREATE)).create_cluster
+    made = plan_restore(facts(step=RestoreStep.CREATE, target=MADE, target_uid=None))
+    assert (made.step, made.note_target) == (RestoreStep.READY, "t1")
+    assert plan_restore(facts(step=RestoreStep.READY)).step is RestoreStep.RESTORE
+    assert plan_restore(facts(step=RestoreStep.RESTORE)).make_job is RestoreStep.RESTORE
+    done = plan_restore(facts(step=RestoreStep.RESTORE, work=work(JobState.SUCCEEDED, result=OK)))
     assert (done.phase, done.verdict.reason, done.finished) == (Phase.COMPLETE, "Complete", True)
 
 
 def test_the_steps_of_a_restore_in_place() -> None:
     checked = plan_restore(facts(Mode.IN_PLACE))
-    assert (checked.step, checked.note_target) == (Step.VERIFY, "t1")
-    verified = plan_restore(facts(Mode.IN_PLACE, Step.VERIFY, work=work(JobState.SUCCEEDED, result=OK)))
-    assert verified.step is Step.STOP_APPLICATION
-    assert plan_restore(facts(Mode.IN_PLACE, Step.SAFETY)).create_safety
-    waiting = plan_restore(facts(Mode.IN_PLACE, Step.SAFETY, safety=BackupOutcome(phase=Phase.RUNNING)))
+    assert (checked.step, checked.note_target) == (RestoreStep.VERIFY, "t1")
+    verified = plan_restore(facts(Mode.IN_PLACE, RestoreStep.VERIFY, work=work(JobState.SUCCEEDED, result=OK)))
+    assert verified.step is RestoreStep.STOP_APPLICATION
+    assert plan_restore(facts(Mode.IN_PLACE, RestoreStep.SAFETY)).create_safety
+    waiting = plan_restore(facts(Mode.IN_PLACE, RestoreStep.SAFETY, safety=BackupOutcome(phase=Phase.RUNNING)))
     assert not acts(waiting)
-    assert waiting.step is Step.SAFETY
-    forged = plan_restore(facts(Mode.IN_PLACE, Step.CLOSE, safety=BackupOutcome(phase=Phase.COMPLETE)))
+    assert waiting.step is RestoreStep.SAFETY
+    forged = plan_restore(facts(Mode.IN_PLACE, RestoreStep.CLOSE, safety=BackupOutcome(phase=Phase.COMPLETE)))
     assert (forged.phase, forged.verdict.reason) == (Phase.FAILED, "SafetyBackupFailed"), "its name is known early"
-    safe = plan_restore(facts(Mode.IN_PLACE, Step.SAFETY, safety=BackupOutcome(phase=Phase.COMPLETE)))
-    assert safe.step is Step.RESTORE
+    safe = plan_restore(facts(Mode.IN_PLACE, RestoreStep.SAFETY, safety=BackupOutcome(phase=Phase.COMPLETE)))
+    assert safe.step is RestoreStep.RESTORE
 
 
 def test_the_steps_of_a_recovery() -> None:
-    def at(step: Step | None, **given: Any) -> Any:
+    def at(step: RestoreStep | None, **given: Any) -> Any:
         return plan_restore(facts(Mode.RECOVER, step, **given))
 
-    assert at(None).step is Step.VERIFY
-    assert at(Step.VERIFY).make_job is Step.VERIFY
-    assert at(Step.CREATE).create_cluster
-    assert at(Step.CREATE, target=MADE, target_uid=None).step is Step.PREPARE
-    assert not acts(at(Step.PREPARE, hold=None))
-    assert not acts(at(Step.PREPARE, hold=replace(HELD, volume=False)))
-    assert at(Step.PREPARE, hold=HELD).step is Step.RESTORE
-    assert at(Step.RESTORE, hold=HELD).make_job is Step.RESTORE
-    filled = at(Step.RESTORE, hold=HELD, work=work(JobState.SUCCEEDED, result=OK))
-    assert (filled.step, filled.lift) == (Step.START, False), "the result is written before anything starts on it"
+    assert at(None).step is RestoreStep.VERIFY
+    assert at(RestoreStep.VERIFY).make_job is RestoreStep.VERIFY
+    assert at(RestoreStep.CREATE).create_cluster
+    assert at(RestoreStep.CREATE, target=MADE, target_uid=None).step is RestoreStep.PREPARE
+    assert not acts(at(RestoreStep.PREPARE, hold=None))
+    assert not acts(at(RestoreStep.PREPARE, hold=replace(HELD, volume=False)))
+    assert at(RestoreStep.PREPARE, hold=HELD).step is RestoreStep.RESTORE
+    assert at(RestoreStep.RESTORE, hold=HELD).make_job is RestoreStep.RESTORE
+    filled = at(RestoreStep.RESTORE, hold=HELD, work=work(JobState.SUCCEEDED, result=OK))
+    assert (filled.step, filled.lift) == (RestoreStep.START, False), (
+        "the result is written before anything starts on it"
+    )
     unready = replace(MADE, ready=False)
-    assert at(Step.START, hold=HELD, target=unready).lift
-    assert not acts(at(Step.START, hold=LIFTED, target=unready))
+    assert at(RestoreStep.START, hold=HELD, target=unready).lift
+    assert not acts(at(RestoreStep.START, hold=LIFTED, target=unready))
     served = replace(MADE, system="8")
-    assert at(Step.START, hold=BEGAN, target=served, system="8").phase is Phase.COMPLETE
-    other = at(Step.START, hold=BEGAN, target=served, system="9")
+    assert at(RestoreStep.START, hold=BEGAN, target=served, system="8").phase is Phase.COMPLETE
+    other = at(RestoreStep.START, hold=BEGAN, target=served, system="9")
     assert (other.phase, other.verdict.reason) == (Phase.FAILED, "AnotherDatabase")
 
 
@@ -183,34 +185,43 @@ def test_the_steps_of_a_recovery() -> None:
     ("given", "reason", "says"),
     [
         pytest.param(
-            facts(Mode.RECOVER, Step.PREPARE, hold=replace(HELD, restore="other")),
+            facts(Mode.RECOVER, RestoreStep.PREPARE, hold=replace(HELD, restore="other")),
             "TargetHasData",
             "may hold other data",
             id="a Lease of somebody else",
         ),
         pytest.param(
-            facts(Mode.RECOVER, Step.PREPARE, hold=BEGAN), "TargetHasData", "Nothing was written", id="it began already"
+            facts(Mode.RECOVER, RestoreStep.PREPARE, hold=BEGAN),
+            "TargetHasData",
+            "Nothing was written",
+            id="it began already",
         ),
         pytest.param(
-            facts(Mode.RECOVER, Step.PREPARE, step_started=NOW - READY_WITHIN - MINUTE),
+            facts(Mode.RECOVER, RestoreStep.PREPARE, step_started=NOW - READY_WITHIN - MINUTE),
             "ClusterNotReady",
             "No instance of orders was started",
             id="no Lease, no volume",
         ),
         pytest.param(
-            facts(Mode.RECOVER, Step.RESTORE, hold=HELD, work=work(JobState.FAILED, result=WRONG_KEY)),
+            facts(Mode.RECOVER, RestoreStep.RESTORE, hold=HELD, work=work(JobState.FAILED, result=WRONG_KEY)),
             "WrongKey",
             "also deletes the volume",
             id="the Job failed",
         ),
         pytest.param(
-            facts(Mode.RECOVER, Step.RESTORE, hold=HELD, work=work(None, made=3)),
+            facts(Mode.RECOVER, RestoreStep.RESTORE, hold=HELD, work=work(None, made=3)),
             "JobVanished",
             "No instance of orders was started",
             id="the Job vanished three times",
         ),
         pytest.param(
-            facts(Mode.RECOVER, Step.RESTORE, hold=HELD, target=replace(TARGET, uid="t2"), work=work(JobState.ACTIVE)),
+            facts(
+                Mode.RECOVER,
+                RestoreStep.RESTORE,
+                hold=HELD,
+                target=replace(TARGET, uid="t2"),
+                work=work(JobState.ACTIVE),
+            ),
             "TargetDeleted",
             "Nothing was restored",
             id="the cluster was deleted and made again",
@@ -218,7 +229,7 @@ def test_the_steps_of_a_recovery() -> None:
         pytest.param(
             facts(
                 Mode.RECOVER,
-                Step.START,
+                RestoreStep.START,
                 hold=LIFTED,
                 target=replace(MADE, ready=False),
                 step_started=NOW - READY_WITHIN - MINUTE,
@@ -240,20 +251,20 @@ def test_a_recovery_is_not_over_while_a_large_replica_is_copied() -> None:
     """With durability `required` nobody is served before one follows."""
     waits = replace(MADE, ready=False)
     leads = replace(BEGAN, system="8")
-    at = facts(Mode.RECOVER, Step.START, hold=leads, system="8", step_started=NOW - 3 * HOUR, target=waits)
+    at = facts(Mode.RECOVER, RestoreStep.START, hold=leads, system="8", step_started=NOW - 3 * HOUR, target=waits)
     assert plan_restore(at).phase is Phase.RUNNING
     assert plan_restore(replace(at, step_started=NOW - 25 * HOUR)).phase is Phase.FAILED
 
 
 def test_a_recovery_s_job_that_vanished_is_made_again() -> None:
-    again = plan_restore(facts(Mode.RECOVER, Step.RESTORE, hold=HELD, work=work(None)))
+    again = plan_restore(facts(Mode.RECOVER, RestoreStep.RESTORE, hold=HELD, work=work(None)))
     assert (again.phase, again.jobs_made) == (Phase.RUNNING, 2)
 
 
 def test_a_job_that_changes_data_is_noted_before_it_is_let_go() -> None:
-    at = {"mode": Mode.IN_PLACE, "step": Step.RESTORE}
+    at = {"mode": Mode.IN_PLACE, "step": RestoreStep.RESTORE}
     made = plan_restore(facts(**at))
-    assert made.make_job is Step.RESTORE
+    assert made.make_job is RestoreStep.RESTORE
     assert not made.job_noted
     seen = plan_restore(facts(**at, work=work(JobState.ACTIVE, noted=False, suspended=True)))
     assert seen.job_noted
@@ -267,7 +278,7 @@ def test_a_job_that_changes_data_is_noted_before_it_is_let_go() -> None:
     ("given", "reason", "says"),
     [
         pytest.param(
-            facts(Mode.IN_PLACE, Step.VERIFY, work=work(JobState.FAILED, result=WRONG_KEY)),
+            facts(Mode.IN_PLACE, RestoreStep.VERIFY, work=work(JobState.FAILED, result=WRONG_KEY)),
             "WrongKey",
             "Nothing was changed",
             id="wrong key",
@@ -275,7 +286,7 @@ def test_a_job_that_changes_data_is_noted_before_it_is_let_go() -> None:
         pytest.param(
             facts(
                 Mode.IN_PLACE,
-                Step.SAFETY,
+                RestoreStep.SAFETY,
                 safety=BackupOutcome(phase=Phase.FAILED, reason="StoreFull", message="Full."),
             ),
             "SafetyBackupFailed",
@@ -283,29 +294,33 @@ def test_a_job_that_changes_data_is_noted_before_it_is_let_go() -> None:
             id="no safety backup, no restore",
         ),
         pytest.param(
-            facts(Mode.IN_PLACE, Step.SAFETY, target=replace(TARGET, uid="t2")),
+            facts(Mode.IN_PLACE, RestoreStep.SAFETY, target=replace(TARGET, uid="t2")),
             "TargetDeleted",
             "Nothing",
             id="a stranger",
         ),
         pytest.param(
-            facts(step=Step.RESTORE, source=Verdict(Readiness.WORKING, "MissingBackup", "There is no Backup b.")),
+            facts(
+                step=RestoreStep.RESTORE, source=Verdict(Readiness.WORKING, "MissingBackup", "There is no Backup b.")
+            ),
             "MissingBackup",
             "without the restored data",
             id="source deleted meanwhile",
         ),
         pytest.param(
-            facts(step=Step.CREATE, refused="spec.storage is too small."), "Refused", "too small", id="refused"
+            facts(step=RestoreStep.CREATE, refused="spec.storage is too small."), "Refused", "too small", id="refused"
         ),
-        pytest.param(facts(step=Step.RESTORE, target=None), "TargetDeleted", "Nothing", id="target deleted meanwhile"),
         pytest.param(
-            facts(step=Step.RESTORE, target=None, work=work(JobState.ACTIVE)),
+            facts(step=RestoreStep.RESTORE, target=None), "TargetDeleted", "Nothing", id="target deleted meanwhile"
+        ),
+        pytest.param(
+            facts(step=RestoreStep.RESTORE, target=None, work=work(JobState.ACTIVE)),
             "TargetDeleted",
             "Loading the backup into it was aborted",
             id="target deleted while it was filled",
         ),
         pytest.param(
-            facts(Mode.IN_PLACE, Step.RESTORE, target=replace(TARGET, uid="t2"), work=work(JobState.ACTIVE)),
+            facts(Mode.IN_PLACE, RestoreStep.RESTORE, target=replace(TARGET, uid="t2"), work=work(JobState.ACTIVE)),
             "TargetDeleted",
             "Loading the backup into it was aborted",
             id="a stranger of the target's name while the Job is at work",
@@ -313,7 +328,7 @@ def test_a_job_that_changes_data_is_noted_before_it_is_let_go() -> None:
         pytest.param(
             facts(
                 Mode.IN_PLACE,
-                Step.RESTORE,
+                RestoreStep.RESTORE,
                 target=replace(TARGET, uid="t2"),
                 work=work(JobState.ACTIVE, suspended=True),
             ),
@@ -322,30 +337,32 @@ def test_a_job_that_changes_data_is_noted_before_it_is_let_go() -> None:
             id="a stranger before the Job is let go",
         ),
         pytest.param(
-            facts(step=Step.CREATE, target=TARGET), "TargetExists", "was not modified", id="somebody was faster"
+            facts(step=RestoreStep.CREATE, target=TARGET), "TargetExists", "was not modified", id="somebody was faster"
         ),
         pytest.param(
-            facts(step=Step.READY, target=replace(MADE, ready=False), step_started=NOW - READY_WITHIN - MINUTE),
+            facts(step=RestoreStep.READY, target=replace(MADE, ready=False), step_started=NOW - READY_WITHIN - MINUTE),
             "ClusterNotReady",
             "It is empty",
             id="never ready",
         ),
         pytest.param(
             facts(
-                Mode.IN_PLACE, Step.RESTORE, work=work(JobState.FAILED, result=Result(ok=False, reason="RestoreFailed"))
+                Mode.IN_PLACE,
+                RestoreStep.RESTORE,
+                work=work(JobState.FAILED, result=Result(ok=False, reason="RestoreFailed")),
             ),
             "RestoreFailed",
             "Backup back-before holds it too",
             id="failed with a word",
         ),
         pytest.param(
-            facts(Mode.IN_PLACE, Step.RESTORE, work=work(JobState.FAILED, job={"reason": "DeadlineExceeded"})),
+            facts(Mode.IN_PLACE, RestoreStep.RESTORE, work=work(JobState.FAILED, job={"reason": "DeadlineExceeded"})),
             "DeadlineExceeded",
             "either all of the backup or none",
             id="failed without a word",
         ),
         pytest.param(
-            facts(Mode.IN_PLACE, Step.RESTORE, work=work(None)),
+            facts(Mode.IN_PLACE, RestoreStep.RESTORE, work=work(None)),
             "JobVanished",
             "The restore is not repeated",
             id="vanished",
@@ -360,15 +377,15 @@ def test_a_failure_says_what_is_where(given: RestoreFacts, reason: str, says: st
 
 
 def test_a_check_that_vanished_is_made_again_a_few_times() -> None:
-    again = plan_restore(facts(step=Step.VERIFY, work=work(None)))
+    again = plan_restore(facts(step=RestoreStep.VERIFY, work=work(None)))
     assert (again.phase, again.jobs_made, again.job_noted) == (Phase.RUNNING, 2, False)
-    assert plan_restore(facts(step=Step.VERIFY, work=work(None, made=3))).verdict.reason == "JobVanished"
+    assert plan_restore(facts(step=RestoreStep.VERIFY, work=work(None, made=3))).verdict.reason == "JobVanished"
 
 
 def test_what_is_over_is_never_decided_again() -> None:
     for phase in (Phase.COMPLETE, Phase.FAILED):
         with pytest.raises(ValueError, match="never repeated"):
-            plan_restore(replace(facts(step=Step.RESTORE), phase=phase))
+            plan_restore(replace(facts(step=RestoreStep.RESTORE), phase=phase))
 
 
 @pytest.mark.parametrize(("ready", "phase"), [(True, Phase.PENDING), (False, Phase.RUNNING)])

@@ -15,7 +15,7 @@ from matriarch.decide.restore.facts import (
     HoldFacts,
     Mode,
     RestoreFacts,
-    Step,
+    RestoreStep,
     StepJob,
     StepState,
     TargetFacts,
@@ -44,13 +44,13 @@ from tests.unit.support.restore_world import (
 class World:
     mode: Mode
     phase: Phase | None = None
-    steps: dict[Step, StepState] = field(default_factory=dict)
+    steps: dict[RestoreStep, StepState] = field(default_factory=dict)
     target: TargetFacts | None = None
     target_uid: str | None = None
     safety: BackupOutcome | None = None
     made: int = 0
     noted: bool = False
-    job_step: Step | None = None
+    job_step: RestoreStep | None = None
     job: JobState | None = None
     suspended: bool = False
     result: Result | None = None
@@ -70,7 +70,7 @@ class World:
     wrote_unsaved: bool = False
     """Somebody could write while the safety backup was made or after it, to what was then replaced."""
 
-    def current(self) -> Step | None:
+    def current(self) -> RestoreStep | None:
         return next((s for s in STEPS[self.mode] if self.steps.get(s) is not StepState.DONE), None)
 
     def facts(self) -> RestoreFacts:
@@ -111,14 +111,14 @@ class World:
             self.job = JobState.ACTIVE
             self.job_step = plan.make_job
             self.result = None
-            self.suspended = plan.make_job is Step.RESTORE and self.mode not in REPEATED
+            self.suspended = plan.make_job is RestoreStep.RESTORE and self.mode not in REPEATED
         if plan.resume_job:
             self.suspended = False
         if plan.suspend:
             assert self.hold == LEADS
             self.hold = SUSPENDED
         if plan.lift and self.hold is not None:
-            self.filled_at_lift &= self.loads > 0 and self.steps.get(Step.RESTORE) is StepState.DONE
+            self.filled_at_lift &= self.loads > 0 and self.steps.get(RestoreStep.RESTORE) is StepState.DONE
             self.hold = replace(self.hold, lifted=True)
         for _ in plan.scale:
             self.shop = replace(self.shop, replicas=0, stopped_by="r1")
@@ -143,12 +143,12 @@ class World:
         if event == "application ends":
             self.shop = replace(self.shop, there=self.shop.replicas)
         if event == "job ends" and self.job is JobState.ACTIVE and not self.suspended:
-            if self.job_step is Step.RESTORE:
+            if self.job_step is RestoreStep.RESTORE:
                 self.loads += 1
                 self.loads_after_lift += self.hold is not None and self.hold.lifted
                 self.loads_beside_pods += self.mode is Mode.REPLACE and (self.hold != SUSPENDED or bool(self.pods))
                 self.system = "8"
-                self.verified_at_load &= self.steps.get(Step.VERIFY) is StepState.DONE
+                self.verified_at_load &= self.steps.get(RestoreStep.VERIFY) is StepState.DONE
                 if self.mode.in_place:
                     self.wrote_unsaved |= not self.closed or self.shop.there > 0
                     self.safety_at_load &= self.safety == BackupOutcome(phase=Phase.COMPLETE)

@@ -21,7 +21,7 @@ from matriarch.backup.postgresql.recovery.volume import _replay_to_target_or_end
 from matriarch.common.errors import Refused, Unavailable
 from matriarch.common.jsonclass import decode, encode
 from matriarch.decide.jobs import JobState
-from matriarch.decide.restore.facts import Mode, Step
+from matriarch.decide.restore.facts import Mode, RestoreStep
 from matriarch.decide.restore.pitr import Archive, Route
 from matriarch.decide.restore.plan import plan_restore
 from matriarch.decide.restore.recovery_target import PATIENCE, SETTLED, is_settled, wait_for
@@ -59,12 +59,12 @@ def test_a_commit_has_its_time_before_its_record_is_written() -> None:
 
 def test_no_job_is_made_before_the_source_has_said_it() -> None:
     unsettled = wait_for(NOW, NOW)
-    waiting = plan_restore(facts(Mode.RECOVER, Step.VERIFY, unsettled=unsettled))
+    waiting = plan_restore(facts(Mode.RECOVER, RestoreStep.VERIFY, unsettled=unsettled))
     assert (waiting.make_job, waiting.verdict, waiting.finished) == (None, unsettled, False)
     assert waiting.requeue is not None
-    assert plan_restore(facts(Mode.RECOVER, Step.VERIFY)).make_job is Step.VERIFY
+    assert plan_restore(facts(Mode.RECOVER, RestoreStep.VERIFY)).make_job is RestoreStep.VERIFY
     failed = work(JobState.FAILED, result=WRONG_KEY)
-    assert plan_restore(facts(Mode.RECOVER, Step.VERIFY, unsettled=unsettled, work=failed)).finished
+    assert plan_restore(facts(Mode.RECOVER, RestoreStep.VERIFY, unsettled=unsettled, work=failed)).finished
 
 
 def test_an_image_of_before_takes_a_task_without_it() -> None:

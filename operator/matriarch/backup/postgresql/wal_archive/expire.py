@@ -17,9 +17,9 @@ from matriarch.decide.backup.wal_retention import (
     ExpiryAction,
     Mark,
     PhysicalFact,
-    Step,
     WalFact,
     WalPlan,
+    WalRetentionStep,
     next_step,
     plan_wal,
 )
@@ -138,11 +138,11 @@ def _read_mark(store: Store) -> Mark | None:
 def apply_expiry(store: Store, snapshot: ArchiveSnapshot) -> ExpiryAction:
     """Take the step that `snapshot` calls for. The result's `gone` lists the deleted files, at most AT_ONCE."""
     turn = snapshot.turn
-    if turn.step is Step.UNMARK:
+    if turn.step is WalRetentionStep.UNMARK:
         store.delete(MARK)
-    elif turn.step is Step.MARK:
+    elif turn.step is WalRetentionStep.MARK:
         store.put(MARK, canonical({"format": 1, "before": format_lsn(snapshot.plan.before)}))
-    elif turn.step is Step.DELETE:
+    elif turn.step is WalRetentionStep.DELETE:
         turn = replace(turn, gone=turn.gone[:AT_ONCE])
         where: dict[str, list[str]] = {}
         for stored in snapshot.listing.files:

@@ -14,7 +14,7 @@ from matriarch.backup.postgresql.wal_archive.expire import ArchiveSnapshot
 from matriarch.backup.postgresql.wal_archive.point_records import expire_records
 from matriarch.backup.postgresql.wal_archive.restorable import Restorable, base_of, restorable
 from matriarch.common.progress import size
-from matriarch.decide.backup.wal_retention import ExpiryAction, Step
+from matriarch.decide.backup.wal_retention import ExpiryAction, WalRetentionStep
 from matriarch.jobs.result import MAX_DEFECTS, BaseResult, GapResult, MaintenanceResult, Result, WalResult
 from matriarch.jobs.runner import Job
 from matriarch.jobs.spec import MaintenanceTask
@@ -118,7 +118,7 @@ def _wal(snapshot: ArchiveSnapshot, turn: ExpiryAction, task: MaintenanceTask, f
     oldest = next((m.body for m in reversed(snapshot.known.manifests) if m.body.physical is not None), None)
     plan = snapshot.plan
     files = snapshot.listing.files
-    deleted = turn.gone if task.delete and turn.step is Step.DELETE else ()
+    deleted = turn.gone if task.delete and turn.step is WalRetentionStep.DELETE else ()
     going = set(plan.gone)
     taken = set(deleted)
     left = going - taken
@@ -128,7 +128,7 @@ def _wal(snapshot: ArchiveSnapshot, turn: ExpiryAction, task: MaintenanceTask, f
     again = _rest(turn, snapshot) if task.delete else None
     newest = max((n.text for n in segments), default=None)  # Names sort by timeline, then by LSN.
     return WalResult(
-        step=turn.step.value if task.delete else Step.NOTHING.value,
+        step=turn.step.value if task.delete else WalRetentionStep.NOTHING.value,
         going=len(left),
         going_bytes=snapshot.size(left),
         deleted=len(deleted),
@@ -150,7 +150,7 @@ def _wal(snapshot: ArchiveSnapshot, turn: ExpiryAction, task: MaintenanceTask, f
 
 
 def _rest(turn: ExpiryAction, snapshot: ArchiveSnapshot) -> datetime | None:
-    if turn.step is Step.DELETE and len(turn.gone) < len(snapshot.plan.gone):
+    if turn.step is WalRetentionStep.DELETE and len(turn.gone) < len(snapshot.plan.gone):
         return snapshot.archive.now
     return turn.until
 

@@ -13,7 +13,7 @@ from matriarch.cli.standalone.context import StoreAccess
 from matriarch.cli.terminal import Exit, note, show, show_json
 from matriarch.common.errors import Refused
 from matriarch.common.progress import size
-from matriarch.decide.backup.wal_retention import ExpiryAction, Step
+from matriarch.decide.backup.wal_retention import ExpiryAction, WalRetentionStep
 from matriarch.postgres.lsn import format_lsn
 from matriarch.repository.ownership import holds_sqlite
 
@@ -63,9 +63,9 @@ def _describe_step(action: ExpiryAction, *, dry_run: bool) -> str:
         if action.until is None
         else f" Run this command again after {action.until:%Y-%m-%d %H:%M:%S} UTC to delete them."
     )
-    if action.step is Step.DELETE:
+    if action.step is WalRetentionStep.DELETE:
         return "would be deleted now." if dry_run else "were deleted."
-    if action.step is Step.MARK:
+    if action.step is WalRetentionStep.MARK:
         return (
             "would be marked for deletion." if dry_run else f"are no longer needed and were marked for deletion.{when}"
         )

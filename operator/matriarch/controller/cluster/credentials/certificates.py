@@ -10,7 +10,7 @@ from matriarch.controller.agent_client import AgentCredentials
 from matriarch.controller.cluster.credentials import passwords
 from matriarch.controller.cluster.view import ClusterView
 from matriarch.controller.env import Env
-from matriarch.decide.cluster.certificates import CertificateAuthority, CertificatePlan, Leaf, Step
+from matriarch.decide.cluster.certificates import CaRotationStep, CertificateAuthority, CertificatePlan, Leaf
 from matriarch.decide.cluster.facts import Ref
 from matriarch.decide.cluster.server_certificate import ServerCertificate
 from matriarch.decide.objects import rfc3339
@@ -40,7 +40,7 @@ async def apply_certificate_plan(plan: CertificatePlan, view: ClusterView, env: 
         data = authority_after(plan.authority, view, view.now)
         made = secrets.authority(b, data)
         view.existing[Ref("Secret", names.authority(b.name))] = await _write(made, view, env)
-        if plan.authority is Step.MAKE and "previous.crt" in data:
+        if plan.authority is CaRotationStep.MAKE and "previous.crt" in data:
             message = (
                 f"Secret {names.authority(b.name)} was deleted, and a new CA was created. Certificates are reissued in "
                 f"a day. Before then, give clients the new ca.crt from Secret {names.app_secret(b.name)}."
@@ -53,26 +53,26 @@ async def apply_certificate_plan(plan: CertificatePlan, view: ClusterView, env: 
             raise result
 
 
-def authority_after(step: Step, view: ClusterView, now: datetime) -> dict[str, str]:
+def authority_after(step: CaRotationStep, view: ClusterView, now: datetime) -> dict[str, str]:
     """Return the contents of the CA Secret after one step of its creation or rotation."""
     b = view.blueprint
     secret = view.authority
     data = {part: text for part in _PARTS if (text := pki.text(secret, part))}
     match step:
-        case Step.MAKE:
+        case CaRotationStep.MAKE:
             data = _from_leaves(view)
             made = pki.create_ca(b.name, b.namespace, now)
             data |= {"tls.crt": made.certificate, "tls.key": made.key}
             data.setdefault("heartbeat.key", pki.new_heartbeat_key())
-        case Step.COMPLETE:
+        case CaRotationStep.COMPLETE:
             data["heartbeat.key"] = _from_leaves(view).get("heartbeat.key") or pki.new_heartbeat_key()
-        case Step.PREPARE:
+        case CaRotationStep.PREPARE:
             made = pki.create_ca(b.name, b.namespace, now)
             data |= {"next.crt": made.certificate, "next.key": made.key}
-        case Step.SWITCH:
+        case CaRotationStep.SWITCH:
             data["previous.crt"] = data["tls.crt"]
             data |= {"tls.crt": data.pop("next.crt"), "tls.key": data.pop("next.key")}
-        case Step.DROP:
+        case CaRotationStep.DROP:
             data.pop("previous.crt", None)
     data["ca.crt"] = "".join(data[part] for part in ("tls.crt", "next.crt", "previous.crt") if part in data)
     return data

@@ -11,7 +11,7 @@ from matriarch.controller.restore.new_cluster import RESTORED_BY
 from matriarch.controller.topology.backups import child_name
 from matriarch.controller.topology.journal import StoredJournal
 from matriarch.controller.topology.view import TopologyView
-from matriarch.decide.restore.facts import Step
+from matriarch.decide.restore.facts import RestoreStep
 from matriarch.decide.topology.members import COORDINATOR
 from matriarch.resources import names
 from matriarch.resources.topology import member_cluster
@@ -41,7 +41,7 @@ async def find_lost_members(view: TopologyView, journal: StoredJournal, env: Env
         child = await env.kube.get("Restore", b.namespace, child_name(name, member))
         if restore is None or is_finished(restore):
             del journal.state[REPLACING][member]
-        elif child is not None and child.get("status", {}).get("step") == Step.CREATE:
+        elif child is not None and child.get("status", {}).get("step") == RestoreStep.CREATE:
             uid = child["metadata"]["uid"]
             lost.annotations[member] = {RESTORED_BY: uid, names.FILLED_BY: f"{child['metadata']['name']}/{uid}"}
         else:

@@ -31,7 +31,7 @@ from matriarch.migrations.history import HISTORY_TABLES, HistoryRow
 from matriarch.migrations.reasons import MigrationReason
 from matriarch.migrations.source import MigrationFile
 from matriarch.migrations.statements import QUALIFIED, Statement
-from matriarch.migrations.steps import Step, block_code
+from matriarch.migrations.steps import StatementGroup, block_code
 from matriarch.postgres.sql import quote
 from matriarch.sql.server import Server
 from matriarch.sql.sessions import DRIVER_ERRORS
@@ -162,19 +162,19 @@ class AllWriters(PostgresDatabase):
         if not await self._fetch("SELECT FROM pg_namespace WHERE nspname = $1", self.schema):
             script = f"CREATE SCHEMA {quote(self.schema)}; {script}"
         try:
-            await self._run(Step((Statement(1, script, "CREATE TABLE"),)), lambda: "")
+            await self._run(StatementGroup((Statement(1, script, "CREATE TABLE"),)), lambda: "")
         except StepError as error:
             if error.reason in (MigrationReason.FAILED, MigrationReason.DATABASE_REFUSED):
                 raise Refused(error.message, reason=MigrationReason.DATABASE_REFUSED) from error
             raise Unavailable(error.message, reason=MigrationReason.DATABASE_UNAVAILABLE) from error
 
     async def run_step(
-        self, step: Step, table: str, make_row: Callable[[], HistoryRow], *, observe_locks: bool
+        self, step: StatementGroup, table: str, make_row: Callable[[], HistoryRow], *, observe_locks: bool
     ) -> StepResult:
         await self._run(step, lambda: self._save_row(table, make_row()))
         return StepResult(warnings=self._writers[0].take_warnings())
 
-    async def _run(self, step: Step, make_record: Callable[[], str]) -> None:
+    async def _run(self, step: StatementGroup, make_record: Callable[[], str]) -> None:
         """Run the step, and then the statement that records it. Raises StepError."""
         self._may_have_committed = False
         try:
@@ -203,7 +203,7 @@ class AllWriters(PostgresDatabase):
         except (StepError, *DRIVER_ERRORS) as error:
             raise await self._abort(step_error(error, step.statements, uncertain=self._may_have_committed)) from error
 
-    async def _change_rows(self, step: Step, make_record: Callable[[], str]) -> None:
+    async def _change_rows(self, step: StatementGroup, make_record: Callable[[], str]) -> None:
         await self._session.execute(self._begin)
         await self._writers[0].run_guarded(step)
         await self._session.execute(make_record() or "SELECT")
@@ -212,7 +212,7 @@ class AllWriters(PostgresDatabase):
         with contextlib.suppress(Unavailable):  # A write to a row that has not arrived yet would overwrite the change.
             await drain(self._admins, timeout=self._timeouts.statement or self._timeouts.deploy_lock)
 
-    async def _change_schema(self, step: Step, seeds: list[Seed], make_record: Callable[[], str]) -> None:
+    async def _change_schema(self, step: StatementGroup, seeds: list[Seed], make_record: Callable[[], str]) -> None:
         first, *others = self._writers
         values, digests = await self._run_everywhere(step, seeds)
         script = _SEPARATOR.join(statement.text for statement in step.statements)
@@ -228,7 +228,7 @@ class AllWriters(PostgresDatabase):
             await writer.session.execute("COMMIT")
 
     async def _run_everywhere(
-        self, step: Step, seeds: list[Seed], *, compared: bool = False
+        self, step: StatementGroup, seeds: list[Seed], *, compared: bool = False
     ) -> tuple[str, dict[str, str]]:
         """Give every writer the first one's result, uncommitted. Return `values` and `digests` of a SavedStep."""
         first, *others = self._writers

@@ -20,7 +20,7 @@ from matriarch.migrations.drivers.base import StepError
 from matriarch.migrations.reasons import MigrationReason
 from matriarch.migrations.source import MigrationFile
 from matriarch.migrations.statements import Statement
-from matriarch.migrations.steps import CONCURRENT, Step, plan_steps
+from matriarch.migrations.steps import CONCURRENT, StatementGroup, plan_steps
 from matriarch.topology.pglogical.migration.one_writer import WriterDatabase
 from matriarch.topology.pglogical.table_rules import describe_problems
 
@@ -55,7 +55,7 @@ class TableJudge:
             for file in pending:
                 self._remaining += [each for step in plan_steps(file, "postgresql") for each in step.statements]
 
-    def reach(self, step: Step) -> None:
+    def reach(self, step: StatementGroup) -> None:
         """Note that this step runs next."""
         if tuple(self._remaining[: len(step.statements)]) == step.statements:
             del self._remaining[: len(step.statements)]

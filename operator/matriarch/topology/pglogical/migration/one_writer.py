@@ -13,7 +13,7 @@ from matriarch.migrations.drivers.base import StepError, Table
 from matriarch.migrations.drivers.postgresql import PostgresDatabase
 from matriarch.migrations.reasons import MigrationReason
 from matriarch.migrations.statements import Statement, split_statements
-from matriarch.migrations.steps import Step
+from matriarch.migrations.steps import StatementGroup
 from matriarch.sql.server import Session
 from matriarch.sql.sessions import DRIVER_ERRORS, Connection
 from matriarch.topology.pglogical.migration import rows
@@ -76,7 +76,7 @@ class WriterDatabase(PostgresDatabase):
         ((version, last_step),) = await self.admin.fetch("SELECT version, last_step FROM matriarch.schema_version")
         return version, last_step
 
-    async def run_locally(self, step: Step, seeds: Sequence[Seed]) -> StepEffects:
+    async def run_locally(self, step: StatementGroup, seeds: Sequence[Seed]) -> StepEffects:
         """Begin a transaction that is not replicated, and run the step."""
         await self.session.execute(f"SELECT matriarch.keep_local(true); {self._begin}")
         for seed in seeds:
@@ -105,7 +105,7 @@ class WriterDatabase(PostgresDatabase):
         """Commit a step that only other writers have committed. Raises Refused or Unavailable."""
         try:
             await self.run_locally(
-                Step(tuple(split_statements(saved.script, "postgresql")), allowance=ALLOW_ALL), saved.seeds
+                StatementGroup(tuple(split_statements(saved.script, "postgresql")), allowance=ALLOW_ALL), saved.seeds
             )
             await self.session.execute("SELECT matriarch.adopt_values($1)", saved.values)
             for table, expected in saved.digests.items():

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import TypeAlias
 
-from matriarch.migrations.steps import Step
+from matriarch.migrations.steps import StatementGroup
 from matriarch.sql.sessions import Connection
 
 Seed: TypeAlias = tuple[str, int, int]  # a sequence, its own increment, and its next value
@@ -24,7 +24,7 @@ SELECT id::text, step, next FROM matriarch.seed_sequences JOIN pg_sequence ON se
 _IS_UNUSED = "SELECT matriarch.is_unused(seqrelid, $2) FROM pg_sequence WHERE seqrelid = to_regclass($1)"
 
 
-async def find_seeds(admins: Sequence[Connection], step: Step) -> list[Seed]:
+async def find_seeds(admins: Sequence[Connection], step: StatementGroup) -> list[Seed]:
     text = " ".join(statement.text for statement in step.statements if not statement.match(_DRAWS_NOTHING))
     seeds = []
     for name, increment, value in await admins[0].fetch(_NAMED, text) if text else ():

@@ -14,7 +14,7 @@ from matriarch.controller.cluster.credentials import certificates, passwords
 from matriarch.controller.cluster.objects.mutated_objects import MutatedObjects
 from matriarch.controller.cluster.view import ClusterView
 from matriarch.decide.cluster.actions import Action, KeepPasswords, MakePassword
-from matriarch.decide.cluster.certificates import Step
+from matriarch.decide.cluster.certificates import CaRotationStep
 from matriarch.decide.cluster.facts import Ref, SavedState
 from tests.blueprints import blueprint
 
@@ -94,7 +94,7 @@ async def test_another_certificate_authority_takes_them_along() -> None:
     w = World()
     w.put(APP, password="chosen")
     await w.do(KeepPasswords())
-    assert certificates.authority_after(Step.PREPARE, w.view, NOW)["app.password"] == "chosen"
+    assert certificates.authority_after(CaRotationStep.PREPARE, w.view, NOW)["app.password"] == "chosen"
 
 
 async def test_without_an_authority_there_is_no_place_and_a_password_all_the_same() -> None:
