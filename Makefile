@@ -7,7 +7,7 @@ UV := 0.13.9
 export PYTHONPATH := operator:.
 # Many container images set it. Then each of the thousands of processes of a test run compiles all that it imports.
 unexport PYTHONDONTWRITEBYTECODE
-# Options of the image build, which dev/images.py reads.
+# Options of the image build, which dev/containers/images.py reads.
 ifneq ($(filter-out 0,$(REFRESH)),)
 export MATRIARCH_REFRESH := 1
 endif
@@ -69,7 +69,7 @@ endif
 release: ## push the images and the chart to REGISTRY=host/path, and write install.yaml and the wheel into dist/
 	$(if $(REGISTRY),,$(error name a registry, as in: make release REGISTRY=registry.example.com/matriarch))
 	@dev/setup.sh venv builder skopeo
-	@$(PYTHON_ENV) -m dev.release --registry="$(REGISTRY)" --rebuild="$(REBUILD)" $(if $(DIST),--out="$(DIST)") \
+	@$(PYTHON_ENV) -m dev.publishing.release --registry="$(REGISTRY)" --rebuild="$(REBUILD)" $(if $(DIST),--out="$(DIST)") \
 		$(if $(filter 0,$(POSTGRES_18)),--without-18) $(if $(filter-out 0,$(PLAIN_HTTP)),--plain-http) \
 		$(if $(filter-out 0,$(STRICT)),--strict) $(if $(filter-out 0,$(PUSHED)),--pushed)
 
@@ -83,7 +83,7 @@ cluster-down: venv ## remove the cluster NAME with its data; without NAME, those
 	@for name in $(if $(filter file,$(origin NAME)),dev demo,$(NAME)); do \
 		$(PYTHON_ENV) -m dev.cluster down --name $$name || exit; done
 ifeq ($(CLUSTER),existing)
-	@$(PYTHON_ENV) -m dev.uninstall
+	@$(PYTHON_ENV) -m dev.clusters.uninstall
 endif
 
 generate: venv ## write what is generated: CRDs, references

@@ -42,9 +42,9 @@ from bench.backups import barman, delta_restore, incremental_peers, wal_archive,
 from bench.backups.peers import Bed, files_in, server, warm
 from bench.common.commandline import Ended, positive
 from bench.common.timed import GB, HEAD, Run, middle
-from dev import s3
 from dev.host import DevError
-from dev.privileges import need_privileges
+from dev.machine.privileges import need_privileges
+from dev.servers import s3
 from matriarch.common.errors import MatriarchError
 
 if TYPE_CHECKING:

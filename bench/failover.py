@@ -45,7 +45,7 @@ from dev.host import PROJECT, DevError
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-    from dev.cluster import Ground
+    from dev.clusters.cluster import Ground
 
 RECORDS = PROJECT / "build" / "failover.jsonl"
 PUBLISHED = PROJECT / "bench" / "results" / "failover.jsonl"

@@ -24,8 +24,9 @@ import tempfile
 import time
 
 from bench.common.commandline import positive
-from dev import opensearch, rootfs
+from dev.containers import rootfs
 from dev.host import DevError, say
+from dev.servers import opensearch
 from tests.postgres.pgbox import POSTGRES_VERSION, make_box
 from tests.postgres.search.pipeline import ITEMS, Pipeline, until
 

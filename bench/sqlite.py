@@ -9,7 +9,7 @@ Matriarch is faster. Memory is the peak of a command's whole process tree, witho
 
 Both backups go to a local directory. Matriarch also encrypts and verifies; Litestream does neither. Both moves load an
 existing schema with its indexes and foreign keys. The migrations run on PostgreSQL, Prisma's on its WebAssembly
-schema engine (see dev/prisma.py).
+schema engine (see dev/migration_tools/prisma.py).
 """
 
 from __future__ import annotations
@@ -39,10 +39,11 @@ from bench.common.commandline import Ended, positive
 from bench.common.peak_memory import measure
 from bench.common.timed import Run
 from bench.migrations import sqlite_data
-from dev import prisma, programs
 from dev.host import DevError, run, say
-from dev.ports import free_port
-from dev.privileges import need_privileges
+from dev.machine.ports import free_port
+from dev.machine.privileges import need_privileges
+from dev.migration_tools import prisma
+from dev.toolchain import programs
 
 PARTS = ("backup", "move", "verified-move", "migrate")
 MIGRATIONS = 400

@@ -12,11 +12,13 @@ import sys
 from collections.abc import Callable, Iterable
 from functools import partial
 
-from dev import cluster, images, programs, rootfs
+from dev.clusters import cluster
+from dev.containers import images, rootfs
 from dev.host import DevError, MissingPrerequisiteError, need_linux, run_parallel, say
 from dev.kubebox import seed
 from dev.kubebox.cluster import need_machine
-from dev.privileges import is_privileged
+from dev.machine.privileges import is_privileged
+from dev.toolchain import programs
 
 _ONLY_FOR_NODES = ("coredns", "pause")
 

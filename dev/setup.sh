@@ -8,7 +8,7 @@
 #   dev/setup.sh host        after venv: checks what the selected type of cluster needs; `packages` for kubebox only
 #   dev/setup.sh cluster     the same, and `programs` for kubebox only
 #   dev/setup.sh builder     after venv: `packages`, if root builds the images without Docker
-#   dev/setup.sh tests       `venv`, and `packages` if this process may run containers (dev/privileges.py)
+#   dev/setup.sh tests       `venv`, and `packages` if this process may run containers (dev/machine/privileges.py)
 #   dev/setup.sh demo        the same, but only `venv` if the cluster may be of another type than kubebox
 #   dev/setup.sh packages    Debian packages (as root, where apt is); elsewhere it says what is missing
 #   dev/setup.sh peers       Debian packages that bench/backup.py measures beside ours (as root, Debian 12)
@@ -166,7 +166,7 @@ cluster() {
 }
 
 builder() {
-    engine=$(.venv/bin/python -c 'from dev import images; print(images.engine())')
+    engine=$(.venv/bin/python -c 'from dev.containers import images; print(images.engine())')
     case ${CLUSTER:-} in existing | kind) return 0 ;; esac
     [ "$engine" = docker ] || ! can_install || packages
 }

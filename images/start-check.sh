@@ -1,5 +1,5 @@
 #!/bin/sh
-# Runs inside an image and checks that it starts. dev/start_check.py passes it in.
+# Runs inside an image and checks that it starts. dev/containers/start_check.py passes it in.
 # Arguments: Matriarch's version, then the PostgreSQL major versions of the image. The operator's image has none.
 set -eu
 expected=$1

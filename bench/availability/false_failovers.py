@@ -37,9 +37,9 @@ from bench.cluster.throughput import CLIENT, Pgbench
 from bench.common.commandline import Ended, positive
 from bench.common.contenders import Matriarch, kubernetes, machine, revision
 from bench.common.load import Load
+from dev.clients.kubectl import condition, holds, wait
+from dev.clients.product import Cluster, resource
 from dev.host import PROJECT, DevError, say
-from dev.kubectl import condition, holds, wait
-from dev.product import Cluster, resource
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence

@@ -18,14 +18,14 @@ from bench.availability.placement import holds_ready, place_primary
 from bench.common import processes as pods
 from bench.history.hang import hang
 from bench.history.scene import locate
+from dev.clients.kubectl import wait
 from dev.host import DevError
-from dev.kubectl import wait
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Mapping
 
     from bench.common.contender import Contender
-    from dev.product import Database
+    from dev.clients.product import Database
 
 Direction = Literal["both", "in", "out"]
 

@@ -16,7 +16,7 @@ from bench.common.client import CLIENT_ERRORS
 from dev.host import DevError
 
 if TYPE_CHECKING:
-    from dev.product import Database
+    from dev.clients.product import Database
 
 BALLAST = "bench-ballast"
 LIMIT = 600  # MiB of WAL, after which the session gives up: more than a small cluster keeps ready

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from dev.clients.kubectl import Kubectl, Object, condition, wait
+from dev.clusters.install import NAMESPACE, active_operator
 from dev.host import DevError
-from dev.install import NAMESPACE, active_operator
-from dev.kubectl import Kubectl, Object, condition, wait
 
 if TYPE_CHECKING:
     from collections.abc import Sequence

@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 
     from bench.common.contender import Contender
     from bench.common.write_gaps import Figures
-    from dev.product import Database
+    from dev.clients.product import Database
 
 LIMIT = 120.0
 """Seconds after which a fault that is still there is healed although writes have not come back."""

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 
 from bench.backups.peers import bytes_in, check
 from bench.common.timed import Run, timed
-from dev.s3 import REGION
+from dev.servers.s3 import REGION
 
 if TYPE_CHECKING:
     from collections.abc import Sequence

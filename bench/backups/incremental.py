@@ -37,9 +37,10 @@ from typing import TYPE_CHECKING
 from bench.backups.peers import KEY, bytes_in, files_in
 from bench.common.commandline import Ended, positive
 from bench.common.timed import GB, HEAD, Run, timed
-from dev import rootfs, s3
+from dev.containers import rootfs
 from dev.host import DevError
-from dev.privileges import need_privileges
+from dev.machine.privileges import need_privileges
+from dev.servers import s3
 from tests.postgres.backup.bed import Postgres, install_tools
 from tests.postgres.pgbox import _ENTER
 

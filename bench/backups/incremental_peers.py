@@ -16,15 +16,15 @@ from typing import TYPE_CHECKING
 
 from bench.backups import incremental
 from bench.backups.peers import Bed, check, files_in, warm
-from dev import base, rootfs
+from dev.containers import base, rootfs
 from dev.host import CACHE, DevError, lock, run
-from dev.hostconfig import debian_archives
+from dev.machine.hostconfig import debian_archives
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping
 
     from bench.common.timed import Run
-    from dev.s3 import S3Server
+    from dev.servers.s3 import S3Server
 
 LARGEST = 2.0  # GB: six backups and two restores, which are not to grow with what the other parts measure
 TOUCHED = 2.0  # per cent of the table's stretches

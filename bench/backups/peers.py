@@ -17,7 +17,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 
 from bench.common.timed import Run, timed
-from dev.s3 import REGION, S3Server
+from dev.servers.s3 import REGION, S3Server
 
 BIN = Path("/usr/lib/postgresql/15/bin")
 KEY = "00" * 32

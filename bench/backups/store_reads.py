@@ -31,7 +31,7 @@ import zstandard
 from urllib3.connection import HTTPConnection
 
 from bench.common.commandline import Ended, positive
-from dev import azurite, gcs, s3
+from dev.servers import azurite, gcs, s3
 from matriarch.backup.postgresql.basebackup.objects import FRAME
 from matriarch.repository.crypto.format import Opener, seal
 from matriarch.repository.crypto.keys import Dek

@@ -24,7 +24,7 @@ from pathlib import Path
 
 from bench.common.commandline import positive
 from bench.common.timed import GB, Run, timed
-from dev import rootfs
+from dev.containers import rootfs
 from matriarch.jobs.spec import JobSpec, RecoverTask, RecoveryTarget
 from tests.postgres.backup.bed import CLUSTER, install_tools
 from tests.postgres.undo.archived_site import Site

@@ -24,8 +24,8 @@ import time
 from pathlib import Path
 
 from bench.common.commandline import positive
-from dev import rootfs
-from dev import s3 as s3_server
+from dev.containers import rootfs
+from dev.servers import s3 as s3_server
 from matriarch.repository.spec import StoreSpec
 from tests.postgres.archive.archivebed import Archiver, archiving, ready, wait
 from tests.postgres.backup.bed import Postgres, install_tools, s3_spec

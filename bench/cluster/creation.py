@@ -19,9 +19,9 @@ from typing import TYPE_CHECKING
 
 from bench.common.commandline import Ended, positive
 from bench.common.contenders import kubernetes
-from dev import install
-from dev.kubectl import Kubectl
-from dev.product import Cluster
+from dev.clients.kubectl import Kubectl
+from dev.clients.product import Cluster
+from dev.clusters import install
 
 if TYPE_CHECKING:
     from collections.abc import Sequence

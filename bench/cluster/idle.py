@@ -32,9 +32,9 @@ from bench.common.contenders import Matriarch, kubernetes, machine, revision
 from bench.common.processes import pod_processes
 from bench.history.archiving import Archive
 from bench.insights.monitoring_overhead import addresses, scrape
+from dev.clients.kubectl import wait
+from dev.clients.product import Cluster
 from dev.host import say
-from dev.kubectl import wait
-from dev.product import Cluster
 
 SAMPLE_INTERVAL = 30
 # About 200 MiB of WAL that does not compress, and leaves no work for autovacuum.

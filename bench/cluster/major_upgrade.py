@@ -25,12 +25,12 @@ from typing import Any
 from bench.common.commandline import Ended, positive
 from bench.common.contenders import kubernetes, machine, revision
 from bench.common.load import Load
-from dev import install
-from dev.cluster import Ground
+from dev.clients.kubectl import Kubectl, Object, wait
+from dev.clients.product import Cluster, s3_store
+from dev.clusters import install
+from dev.clusters.cluster import Ground
+from dev.clusters.ownership import own_namespace
 from dev.host import DevError, say
-from dev.kubectl import Kubectl, Object, wait
-from dev.ownership import own_namespace
-from dev.product import Cluster, s3_store
 
 NAMESPACE = BUCKET = "bench-upgrade"
 TIMEOUT = 1200

@@ -27,12 +27,12 @@ from bench.cluster.major_upgrade import TABLE
 from bench.common.commandline import Ended, positive
 from bench.common.contenders import kubernetes, machine, revision
 from bench.common.load import Load
-from dev import install
+from dev.clients.imports import SOCKETS, Import, as_superuser, hosted_database, pooled
+from dev.clients.kubectl import Kubectl
+from dev.clients.product import Cluster, Database
+from dev.clusters import install
+from dev.clusters.ownership import own_namespace
 from dev.host import say
-from dev.imports import SOCKETS, Import, as_superuser, hosted_database, pooled
-from dev.kubectl import Kubectl
-from dev.ownership import own_namespace
-from dev.product import Cluster, Database
 
 NAMESPACE = "bench-import"
 TIMEOUT = 1200

@@ -10,8 +10,8 @@ import json
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
-from dev.kubectl import Kubectl, Object, condition, wait
-from dev.product import Cluster, Database
+from dev.clients.kubectl import Kubectl, Object, condition, wait
+from dev.clients.product import Cluster, Database
 
 if TYPE_CHECKING:
     from collections.abc import Mapping

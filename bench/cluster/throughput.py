@@ -33,13 +33,13 @@ from bench.cluster.plain_postgresql import Plain, client_pod
 from bench.common.commandline import Ended, positive
 from bench.common.contenders import Matriarch, kubernetes, machine, revision
 from bench.common.processes import Process, pod_processes
+from dev.clients.kubectl import condition, wait
 from dev.host import DevError, say
-from dev.kubectl import condition, wait
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-    from dev.product import Cluster, Database
+    from dev.clients.product import Cluster, Database
 
 CLIENT = "bench-client"
 MEBIBYTE = 1 << 20

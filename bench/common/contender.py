@@ -7,8 +7,8 @@ from typing import TYPE_CHECKING, Protocol
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-    from dev.kubectl import Kubectl, Object
-    from dev.product import Database
+    from dev.clients.kubectl import Kubectl, Object
+    from dev.clients.product import Database
 
 
 class Contender(Protocol):

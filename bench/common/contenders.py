@@ -13,18 +13,18 @@ from bench.availability.runs import WHOLE
 from bench.history import archiving
 from bench.history.scene import revive
 from bench.patroni.cluster import Patroni
-from dev import cluster as grounds
-from dev import install
+from dev.clients.kubectl import Kubectl, wait
+from dev.clients.product import Cluster, Database, cluster_manifest
+from dev.clusters import cluster as grounds
+from dev.clusters import install
+from dev.clusters.ownership import own_namespace
 from dev.host import PROJECT, DevError, run, say, succeeds
 from dev.kubebox import cluster as lifecycle
 from dev.kubebox import names
-from dev.kubectl import Kubectl, wait
-from dev.ownership import own_namespace
-from dev.product import Cluster, Database, cluster_manifest
 
 if TYPE_CHECKING:
     from bench.patroni.manifests import Settings
-    from dev.cluster import Ground, Nodes
+    from dev.clusters.cluster import Ground, Nodes
 
 DEMO = "demo"
 OWN = "failover"

@@ -17,7 +17,7 @@ from dev.host import PROJECT, DevError
 if TYPE_CHECKING:
     from types import TracebackType
 
-    from dev.product import Database
+    from dev.clients.product import Database
 
 
 class Load:

@@ -13,10 +13,10 @@ import sys
 import time
 from dataclasses import dataclass, field
 
-from dev.cluster import Nodes
+from dev.clients.kubectl import Object, holds
+from dev.clients.product import Cluster, one_shot, resource, s3_store
+from dev.clusters.cluster import Nodes
 from dev.host import PROJECT, DevError
-from dev.kubectl import Object, holds
-from dev.product import Cluster, one_shot, resource, s3_store
 
 BUCKET = "histories"
 STORE = "archive"

@@ -25,8 +25,8 @@ from bench.history.ops import Verdict
 from bench.history.piece import say
 from bench.history.scene import Place, Scene
 from bench.history.session import boottime
+from dev.clients.kubectl import wait
 from dev.host import DevError
-from dev.kubectl import wait
 
 ATTEMPTS = 3  # some losses need two things to fall within a tenth of a second
 TAIL = 60  # MiB of WAL that no replica has

@@ -12,13 +12,13 @@ from bench.history.archiving import Archive, archives, settings
 from bench.history.faults import STALL_TIMEOUT
 from bench.history.piece import WHOLE, whole
 from bench.history.scene import heal_everything, revive
-from dev import cluster, install
-from dev.cluster import Nodes
+from dev.clients.kubectl import Kubectl, wait
+from dev.clients.product import Cluster
+from dev.clusters import cluster, install
+from dev.clusters.cluster import Nodes
+from dev.clusters.ownership import own_namespace
 from dev.host import DevError
 from dev.kubebox import nodeimages
-from dev.kubectl import Kubectl, wait
-from dev.ownership import own_namespace
-from dev.product import Cluster
 
 
 @dataclass(slots=True)

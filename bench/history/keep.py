@@ -11,9 +11,9 @@ from pathlib import Path
 
 from bench.common.contender import Contender
 from bench.history.lawful import Replayed, replayed
-from dev.dump import dump
+from dev.clients.dump import dump
+from dev.clusters.install import NAMESPACE
 from dev.host import DevError
-from dev.install import NAMESPACE
 
 
 class PodLogs:

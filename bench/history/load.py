@@ -15,8 +15,8 @@ from typing import Any
 from bench.history.checks import APPENDS, Final, bank
 from bench.history.ops import SECOND, Op, parse
 from bench.history.workloads import TABLES
+from dev.clients.product import Database
 from dev.host import PROJECT, DevError
-from dev.product import Database
 
 WRITES = {"add", "write", "transfer", "txn"}
 

@@ -11,7 +11,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from pathlib import Path
 
-from dev import images
+from dev.containers import images
 from dev.host import DevError
 
 

@@ -21,10 +21,10 @@ from bench.history.ops import SECOND, Op, Verdict
 from bench.history.scene import Scene, replicas
 from bench.history.schedule import Round
 from bench.history.session import boottime
-from dev.cluster import Nodes
+from dev.clients.kubectl import KubectlError, holds, wait
+from dev.clients.product import Cluster
+from dev.clusters.cluster import Nodes
 from dev.host import DevError
-from dev.kubectl import KubectlError, holds, wait
-from dev.product import Cluster
 
 WHOLE = 420.0
 """Seconds in which a cluster must be whole again by itself. The kubelet alone may wait 5 minutes before it starts a

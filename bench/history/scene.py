@@ -19,13 +19,13 @@ from bench.common.contender import Contender
 from bench.common.processes import Process, first_process, pod_processes, servers
 from bench.history import clock
 from bench.history.hang import thaw
-from dev.cluster import Nodes
+from dev.clients.kubectl import Kubectl, wait
+from dev.clients.product import Cluster
+from dev.clusters.cluster import Nodes
+from dev.clusters.install import NAMESPACE, OPERATOR
 from dev.host import DevError
-from dev.install import NAMESPACE, OPERATOR
 from dev.kubebox import cluster as lifecycle
 from dev.kubebox import slow_api, slowness
-from dev.kubectl import Kubectl, wait
-from dev.product import Cluster
 
 FILL = "fault-fill"  # on a volume, beside what the instance keeps there
 Pick = Callable[[list[Process]], list[Process]]

@@ -8,8 +8,8 @@ from typing import Protocol
 
 from dev.applications.prisma_shop import SHOP, PrismaShop
 from dev.applications.wagtail import Wagtail
-from dev.cache import cached_environment
 from dev.host import PROJECT, run
+from dev.machine.cache import cached_environment
 from tests.insights.workload_server import Postgres
 
 ROUNDS = 5

@@ -25,7 +25,7 @@ from collections.abc import Sequence
 from typing import Any
 
 from bench.insights.advice_workloads import ROUNDS, WORKLOADS, Workload, url
-from dev import rootfs
+from dev.containers import rootfs
 from dev.host import DevError, say
 from tests.compat.release import V0_3_SECOND, Checkout
 from tests.insights.workload_server import Postgres

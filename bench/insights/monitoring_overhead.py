@@ -36,11 +36,11 @@ from bench.cluster.throughput import CLIENT, MEBIBYTE, Pgbench, usage
 from bench.common.commandline import Ended, positive
 from bench.common.contenders import Matriarch, kubernetes, machine, revision
 from bench.common.processes import Process, pod_processes
-from dev import dashboard
-from dev.browser import chromium
+from dev.clients import dashboard
+from dev.clients.browser import chromium
+from dev.clients.kubectl import holds, wait
+from dev.clients.product import Cluster
 from dev.host import DevError, say
-from dev.kubectl import holds, wait
-from dev.product import Cluster
 from matriarch.postgres.monitoring import METRICS_PORT, MONITOR_ROLE
 
 SCRAPE_INTERVAL = 5.0

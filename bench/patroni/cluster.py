@@ -13,13 +13,13 @@ from typing import Any
 
 from bench.availability.placement import holds_ready
 from bench.patroni.manifests import LABELS, NAME, REST_PORT, VOLUME, Settings, objects
-from dev import images
-from dev.cluster import Ground
+from dev.clients.kubectl import Kubectl, Object, wait
+from dev.clients.product import Database, cluster_manifest
+from dev.clusters.cluster import Ground
+from dev.clusters.ownership import own_namespace
+from dev.containers import images
 from dev.host import DevError
 from dev.kubebox import nodeimages
-from dev.kubectl import Kubectl, Object, wait
-from dev.ownership import own_namespace
-from dev.product import Database, cluster_manifest
 
 CONTAINERFILE = Path(__file__).with_name("Containerfile")
 SELECTOR = ",".join(f"{key}={value}" for key, value in LABELS.items())

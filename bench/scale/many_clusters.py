@@ -45,11 +45,11 @@ from bench.common.commandline import Ended, place, positive
 from bench.scale.controller import Controller, cpu_seconds, running_controller
 from bench.scale.copies import copy_objects, read_namespace, store_objects
 from bench.scale.fleet import Fleet, place_of
-from dev import apiserver
+from dev.clients.kubectl import Kubectl
 from dev.host import PROJECT, DevError, say
 from dev.kubebox.controlplane import API_SERVER, ETCD
 from dev.kubebox.processes import Processes
-from dev.kubectl import Kubectl
+from dev.servers import apiserver
 from matriarch.kube.client import Kube, Object
 from matriarch.kube.config import connection
 

@@ -30,7 +30,7 @@ from typing import Any
 from unittest import mock
 
 from bench.common.commandline import positive
-from dev import rootfs
+from dev.containers import rootfs
 from dev.host import DevError, say
 from tests.postgres.backup.bed import Postgres, install_tools
 from tests.postgres.databases.server import ROLES, Managed

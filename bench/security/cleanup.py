@@ -32,7 +32,7 @@ from typing import Any
 from unittest import mock
 
 from bench.common.commandline import positive
-from dev import rootfs
+from dev.containers import rootfs
 from dev.host import PROJECT, DevError, say
 from tests.postgres.backup.bed import Postgres, install_tools
 from tests.postgres.pgbox import _ENTER

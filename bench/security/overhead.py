@@ -26,9 +26,9 @@ from typing import Any
 from bench.common.commandline import Ended, positive
 from bench.common.contenders import Matriarch, kubernetes, machine, revision
 from bench.security import audit_trail, cleanup
+from dev.clients.kubectl import holds, wait
+from dev.clients.product import Cluster, Database, resource
 from dev.host import DevError, say
-from dev.kubectl import holds, wait
-from dev.product import Cluster, Database, resource
 from matriarch.controller.role.reconcile import IDLE_POLL
 
 PARTS = ("audit-trail", "cleanup", "roles")

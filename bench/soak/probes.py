@@ -14,9 +14,9 @@ from bench.common.processes import Process, pod_processes
 from bench.insights.monitoring_overhead import addresses, scrape
 from bench.soak.peaks import PodPeaks
 from bench.soak.workload import NAMESPACE, SCHEDULE, SWITCHING, Workload
-from dev import install
-from dev.cluster import Nodes
-from dev.kubectl import Object, holds
+from dev.clients.kubectl import Object, holds
+from dev.clusters import install
+from dev.clusters.cluster import Nodes
 from matriarch.common.units import quantity
 from matriarch.controller.event_handlers import OWNED
 from matriarch.resources.pod import _DEFAULT_REQUESTS as INSTANCE_REQUESTS

@@ -10,12 +10,12 @@ from datetime import UTC, datetime, timedelta
 
 import yaml
 
-from dev import install
-from dev.cluster import Ground
+from dev.clients.kubectl import Kubectl, Object, holds, wait
+from dev.clients.product import Cluster, Database, resource
+from dev.clusters import install
+from dev.clusters.cluster import Ground
+from dev.clusters.ownership import own_namespace
 from dev.host import PROJECT, DevError
-from dev.kubectl import Kubectl, Object, holds, wait
-from dev.ownership import own_namespace
-from dev.product import Cluster, Database, resource
 
 NAMESPACE = "bench-soak"
 SCHEDULE = "orders-nightly"

@@ -31,7 +31,7 @@ from bench.patroni.cluster import load_image
 from bench.stability.cases import CASES
 from bench.stability.result import Result, table
 from bench.stability.trial import Case, run_trial
-from dev.cluster import Nodes
+from dev.clusters.cluster import Nodes
 from dev.host import PROJECT, DevError, need_tools, say
 
 

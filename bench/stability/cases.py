@@ -15,9 +15,9 @@ from bench.history.scene import Place, postmaster, send
 from bench.stability.clients import CONNECTION_ERRORS, pgbench
 from bench.stability.slow_api import slow_api
 from bench.stability.trial import Case, Trial
+from dev.clients.kubectl import wait
 from dev.host import say
 from dev.kubebox import slowness
-from dev.kubectl import wait
 
 CPU_BOUND = "SELECT count(md5(g::text)) FROM generate_series(1, 50000) g"
 VOLUME_MB_PER_SECOND = 25

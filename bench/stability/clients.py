@@ -14,8 +14,8 @@ from urllib.parse import unquote, urlsplit
 import asyncpg
 
 from bench.common.client import CLIENT_ERRORS, Resolver
+from dev.clients.product import Database
 from dev.host import DevError
-from dev.product import Database
 
 CONNECTION_ERRORS = (OSError, TimeoutError, *CLIENT_ERRORS)
 

@@ -5,11 +5,11 @@ from __future__ import annotations
 import time
 
 from bench.stability.trial import Trial
+from dev.clients.kubectl import Kubectl, wait
+from dev.clients.product import Cluster, one_shot, resource
+from dev.clusters.install import NAMESPACE, OPERATOR, active_operator
 from dev.host import say
-from dev.install import NAMESPACE, OPERATOR, active_operator
 from dev.kubebox.slow_api import responses_delayed
-from dev.kubectl import Kubectl, wait
-from dev.product import Cluster, one_shot, resource
 
 BACKUP_TIMEOUT = 300  # a shortened run also lasts until the backup has ended
 

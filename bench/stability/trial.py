@@ -13,9 +13,9 @@ from bench.common.load import Load
 from bench.history.scene import Place, locate
 from bench.stability.clients import CONNECTION_ERRORS, idle_session
 from bench.stability.result import Result
-from dev.cluster import Nodes
+from dev.clients.product import Database
+from dev.clusters.cluster import Nodes
 from dev.host import DevError
-from dev.product import Database
 
 WRITER_TIMEOUT = 300.0  # a writer that gave up on a slow commit would count as a lost session
 

@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import Any
 
 from bench.topologies.fdw import ACCOUNTS, BUCKETS, throughput
-from dev import rootfs
+from dev.containers import rootfs
 from dev.host import say
 from matriarch.jobs.topology_spec import Table
 from matriarch.topology.citus.engine import create_restore_point

@@ -19,7 +19,7 @@ from typing import Any
 
 import asyncpg
 
-from dev import rootfs
+from dev.containers import rootfs
 from dev.host import DevError, say
 from matriarch.postgres.sql import literal
 from tests.topology.fdw.cluster import check_entries, migrate, start, writing

@@ -16,7 +16,7 @@ import time
 from pathlib import Path
 from typing import Any
 
-from dev import rootfs
+from dev.containers import rootfs
 from dev.host import say
 from tests.topology.pglogical.helpers import converge, start
 from tests.topology.servers import Servers

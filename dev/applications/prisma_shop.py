@@ -17,11 +17,11 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any, Literal
 
-from dev import prisma
 from dev.applications.packages import npm_packages
 from dev.applications.urls import sqlite_file, with_host
-from dev.cache import cached_folder, fingerprint
 from dev.host import run
+from dev.machine.cache import cached_folder, fingerprint
+from dev.migration_tools import prisma
 
 SHOP = Path(__file__).with_name("shop")
 GENERATOR = 'generator client {\n  provider = "prisma-client-js"\n  output = "client"\n}\n'
@@ -63,7 +63,7 @@ class PrismaShop:
         return self
 
     def migrate(self) -> None:
-        """Run `prisma migrate deploy`, with the CLI of dev/prisma.py."""
+        """Run `prisma migrate deploy`, with the CLI of dev/migration_tools/prisma.py."""
         cli = prisma.ensure()
         run(*cli.command, "migrate", "deploy", cwd=self.migrations.parent, env=cli.environment(with_host(self.url)))
 

@@ -18,8 +18,8 @@ from pathlib import Path
 from typing import Any
 
 from dev.applications.urls import sqlite_file
-from dev.cache import cached_environment, cached_folder, fingerprint
 from dev.host import PROJECT, run
+from dev.machine.cache import cached_environment, cached_folder, fingerprint
 
 SITE = Path(__file__).with_name("wagtail_site")
 REQUIREMENTS = PROJECT / "requirements" / "wagtail.txt"

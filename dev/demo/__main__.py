@@ -10,13 +10,14 @@ import tempfile
 import traceback
 from pathlib import Path
 
-from dev import cluster, dashboard, install
+from dev.clients import dashboard
+from dev.clients.kubectl import exports
+from dev.clusters import cluster, install
 from dev.demo import NAME, NAMESPACE, sqlite_tour
 from dev.demo.display import Display
 from dev.demo.load import Load
 from dev.demo.story import BACKUP, CLUSTER, COPY, Demo
 from dev.host import PROJECT, DevError
-from dev.kubectl import exports
 
 STEPS = 18
 SWITCH = f'{{"spec":{{"primary":"{CLUSTER}-3"}}}}'

@@ -10,9 +10,9 @@ from pathlib import Path
 
 from bench.common import client
 from bench.common.write_gaps import Attempt, Figures, figures, parse
+from dev.clients.kubectl import wait
+from dev.clients.product import Cluster, Database
 from dev.demo import pods, tunnels
-from dev.kubectl import wait
-from dev.product import Cluster, Database
 
 NAME = "load"
 LOG = "/data/load.log"

@@ -6,10 +6,10 @@ import json
 import os
 import sys
 
+from dev.clients.kubectl import wait
+from dev.clients.product import Cluster, Database
 from dev.demo import tunnels
 from dev.host import DevError, run, say
-from dev.kubectl import wait
-from dev.product import Cluster, Database
 
 TABLES = ("Project", "ProjectFile", "ProjectMember")
 CHECKSUM = "SELECT " + ", ".join(f'(SELECT sum(hashtext(t::text)) FROM "{table}" t)' for table in TABLES)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from dev.kubectl import Kubectl, Object, holds, wait
+from dev.clients.kubectl import Kubectl, Object, holds, wait
 
 
 def start(

@@ -10,10 +10,11 @@ import functools
 import os
 from dataclasses import dataclass
 
-from dev import programs, s3
+from dev.containers.images import Image
 from dev.host import MissingPrerequisiteError
-from dev.images import Image
 from dev.kubebox import nodeimages
+from dev.servers import s3
+from dev.toolchain import programs
 
 PORT = 7070
 _PUBLISHED_IMAGE = f"docker.io/versity/versitygw:{programs.PROGRAMS[s3.NAME].version}"

@@ -5,7 +5,7 @@ from __future__ import annotations
 import subprocess
 import sys
 
-from dev.cluster import REQUIREMENTS
+from dev.clusters.cluster import REQUIREMENTS
 
 _TIMEOUT_SECONDS = 1800
 

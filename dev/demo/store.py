@@ -8,10 +8,10 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
-from dev import s3
+from dev.clients.kubectl import Kubectl
 from dev.demo import pods, tunnels
 from dev.demo.s3_servers import PORT, Server
-from dev.kubectl import Kubectl
+from dev.servers import s3
 
 if TYPE_CHECKING:
     from types_boto3_s3 import S3Client

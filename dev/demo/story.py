@@ -11,8 +11,14 @@ from functools import partial
 from pathlib import Path
 
 from bench.common.write_gaps import Figures
-from dev import cluster, dashboard, images, install, setup
+from dev import setup
+from dev.clients import dashboard
+from dev.clients.kubectl import Kubectl, Object, condition, holds, wait
+from dev.clients.product import Cluster, one_shot, resource, s3_store
+from dev.clusters import cluster, install
+from dev.clusters.ownership import own_namespace
 from dev.codepal import schema
+from dev.containers import images
 from dev.demo import NAME, NAMESPACE, mistake, s3_servers, tunnels
 from dev.demo.compare import compare
 from dev.demo.display import Step
@@ -20,9 +26,6 @@ from dev.demo.laptop import Laptop
 from dev.demo.load import Load
 from dev.demo.store import SECRET, Store
 from dev.host import CACHE, DevError, run_parallel, say
-from dev.kubectl import Kubectl, Object, condition, holds, wait
-from dev.ownership import own_namespace
-from dev.product import Cluster, one_shot, resource, s3_store
 
 STORE = "offsite"
 BUCKET = "codepal-backups"

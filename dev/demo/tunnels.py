@@ -12,9 +12,9 @@ from collections.abc import Iterator, Sequence
 from pathlib import Path
 from urllib.parse import urlsplit
 
+from dev.clients.kubectl import Kubectl, kubectl_command, wait
+from dev.clients.product import Cluster
 from dev.host import DevError
-from dev.kubectl import Kubectl, kubectl_command, wait
-from dev.product import Cluster
 
 HOST = "127.0.0.1"
 

@@ -9,14 +9,14 @@ import sys
 from collections.abc import Callable
 from pathlib import Path
 
-from dev import programs
-from dev.cluster import find
+from dev.clusters.cluster import find
 from dev.host import DevError
 from dev.kubebox import cluster as lifecycle
 from dev.kubebox import faults, names, nodeimages
 from dev.kubebox.network import Direction
 from dev.kubebox.node import running
 from dev.kubebox.processes import Processes
+from dev.toolchain import programs
 
 
 def _up(args: argparse.Namespace) -> None:

@@ -13,13 +13,13 @@ from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from dev import programs
 from dev.host import CACHE, PROJECT, DevError, lock, need_tools, say, unmount_below
 from dev.kubebox import controlplane, dns, names, network, node, nodeimages, provisioner, seed, slowness, volumes
 from dev.kubebox.api import Api, ApiError
 from dev.kubebox.names import Cluster
 from dev.kubebox.processes import Processes, gone, in_namespace_or_cgroup, kill
-from dev.privileges import need_privileges
+from dev.machine.privileges import need_privileges
+from dev.toolchain import programs
 
 TOOLS = (
     "containerd",

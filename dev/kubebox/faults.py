@@ -9,13 +9,13 @@ from __future__ import annotations
 import os
 import signal
 
-from dev import programs
 from dev.host import DevError
 from dev.kubebox import controlplane, network, node
 from dev.kubebox.api import Api
 from dev.kubebox.names import Cluster
 from dev.kubebox.network import Direction
 from dev.kubebox.processes import Processes
+from dev.toolchain import programs
 
 
 def kill_node(cluster: Cluster, name: str) -> None:

@@ -8,8 +8,8 @@ from __future__ import annotations
 import shutil
 from pathlib import Path
 
-from dev import node
-from dev.cache import cached_environment
+from dev.machine.cache import cached_environment
+from dev.toolchain import node
 
 NO_TELEMETRY = {"DO_NOT_TRACK": "1", "PRISMA_DISABLE_TELEMETRY": "1", "npm_config_update_notifier": "false"}
 

@@ -24,9 +24,9 @@ import time
 from collections.abc import Iterator, Sequence
 from dataclasses import asdict, replace
 
-from dev import privileges
+from dev.clusters.install import helm_command
 from dev.host import DevError, on_end
-from dev.install import helm_command
+from dev.machine import privileges
 from dev.testing import ci, stages
 from dev.testing.areas import CORE, MAP_FILE, Area, find_problems, list_files, load_areas, select_areas
 from dev.testing.imports import read_importers

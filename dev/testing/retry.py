@@ -8,8 +8,8 @@ from __future__ import annotations
 
 import subprocess
 
-from dev.kubectl import KubectlError
-from dev.product import NotReadyError
+from dev.clients.kubectl import KubectlError
+from dev.clients.product import NotReadyError
 
 MAX_RETRIED_TESTS = 5
 """More failures than this in one stage are not caused by a busy machine."""

@@ -14,9 +14,9 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
 
-from dev import cluster
+from dev.clusters import cluster
 from dev.host import PROJECT, DevError
-from dev.privileges import PREREQUISITE
+from dev.machine.privileges import PREREQUISITE
 from dev.testing.results import Report, Summary, parse_reports, summarize, tests_to_retry
 from dev.testing.stages import HELM_LINT, Stage
 

@@ -12,11 +12,11 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
-from dev import s3
-from dev.install import helm_command
-from dev.programs import DEFAULT
+from dev.clusters.install import helm_command
+from dev.servers import s3
 from dev.testing.areas import CORE, Area, folder_of, is_test_file, matches
 from dev.testing.retry import MAX_RETRIED_TESTS
+from dev.toolchain.programs import DEFAULT
 
 HELM_LINT = "helm lint"
 PYTHON = (sys.executable, "-m")

@@ -9,7 +9,7 @@ if [ "${PACKAGE_SOURCE:-}" = pgdg ]; then
     PINS="$PINS postgresql-17-partman=5.5.0"  # An upgrade to 18 must not go back to an older release.
 fi
 
-# dev/images.py finds the message by its prefix.
+# dev/containers/images.py finds the message by its prefix.
 fail() {
     echo "PACKAGES: $*" >&2
     exit 1

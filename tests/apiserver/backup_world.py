@@ -14,8 +14,8 @@ from typing import Any
 
 import pytest
 
-from dev.apiserver import ApiServer
-from dev.kubectl import Kubectl
+from dev.clients.kubectl import Kubectl
+from dev.servers.apiserver import ApiServer
 from matriarch.common import pki, reasons
 from matriarch.controller.agent_client import AgentClient
 from matriarch.controller.backup import reconcile as backup_reconcile

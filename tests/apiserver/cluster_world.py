@@ -13,9 +13,9 @@ from typing import Any
 
 import pytest
 
-from dev.apiserver import ApiServer
+from dev.clients.kubectl import Kubectl, KubectlError
 from dev.host import PROJECT
-from dev.kubectl import Kubectl, KubectlError
+from dev.servers.apiserver import ApiServer
 from matriarch.controller.agent_client import AgentClient
 from matriarch.controller.cluster.gather import LISTED
 from matriarch.controller.cluster.reconcile import reconcile_cluster

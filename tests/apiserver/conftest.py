@@ -7,9 +7,9 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from dev import apiserver
+from dev.clients.kubectl import Kubectl
 from dev.host import DevError
-from dev.kubectl import Kubectl
+from dev.servers import apiserver
 from tests.apiserver.backup_world import world
 from tests.apiserver.cluster_world import definitions
 

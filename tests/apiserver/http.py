@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any
 from matriarch.kube.kinds import KINDS
 
 if TYPE_CHECKING:
-    from dev.apiserver import ApiServer
+    from dev.servers.apiserver import ApiServer
 
 Object = dict[str, Any]
 

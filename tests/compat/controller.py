@@ -16,9 +16,9 @@ from pathlib import Path
 
 import yaml
 
-from dev import apiserver
-from dev.kubectl import Kubectl, KubectlError, Object, wait
-from dev.ports import free_port
+from dev.clients.kubectl import Kubectl, KubectlError, Object, wait
+from dev.machine.ports import free_port
+from dev.servers import apiserver
 from matriarch.common.pki import create_ca
 from tests.compat.release import RELEASES, V0_3_FIRST, V0_3_SECOND, V0_4, V0_5, Checkout, Release
 from tests.compat.surface import key_paths, metrics

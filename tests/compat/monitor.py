@@ -7,7 +7,7 @@ import json
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
-from dev.ports import free_port
+from dev.machine.ports import free_port
 from tests.compat import sqlite
 from tests.compat.controller import http_get
 from tests.compat.postgres import Server, background

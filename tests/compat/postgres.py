@@ -13,9 +13,9 @@ from dataclasses import dataclass
 from pathlib import Path
 from unittest import mock
 
-from dev import rootfs
+from dev.clients.kubectl import wait
+from dev.containers import rootfs
 from dev.host import run, succeeds
-from dev.kubectl import wait
 from tests.compat.release import V0_3_FIRST, Checkout
 from tests.postgres.backup.bed import install_tools
 

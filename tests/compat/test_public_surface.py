@@ -11,8 +11,8 @@ from pathlib import Path
 import pytest
 import yaml
 
+from dev.clients.kubectl import wait
 from dev.host import PROJECT, DevError
-from dev.kubectl import wait
 from tests.compat import controller, monitor, surface
 from tests.compat.postgres import workspace
 from tests.compat.release import RELEASES, V0_3_SECOND, Checkout, Release

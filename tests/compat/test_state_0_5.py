@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from dev.kubectl import wait
+from dev.clients.kubectl import wait
 from tests.compat.postgres import DATABASE, Server, archiver, background, recorded_server, workspace
 from tests.compat.release import V0_5, Checkout
 

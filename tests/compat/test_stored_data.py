@@ -12,8 +12,8 @@ from pathlib import Path
 
 import pytest
 
+from dev.clients.kubectl import wait
 from dev.host import run
-from dev.kubectl import wait
 from tests.compat.checks import assert_contains, decrypt
 from tests.compat.postgres import DATABASE, Server, background, workspace
 from tests.compat.release import V0_3_FIRST, Checkout

@@ -7,7 +7,7 @@ from collections.abc import AsyncIterator
 import pytest
 from playwright.async_api import Browser
 
-from dev.browser import chromium
+from dev.clients.browser import chromium
 from dev.host import DevError
 from tests.apiserver.conftest import api_server, definitions, kubectl, world
 from tests.postgres.conftest import pg_rootfs

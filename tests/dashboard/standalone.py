@@ -9,9 +9,9 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
+from dev.clients.kubectl import wait
 from dev.host import PROJECT
-from dev.kubectl import wait
-from dev.ports import free_port
+from dev.machine.ports import free_port
 
 
 @contextmanager

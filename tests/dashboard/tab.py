@@ -11,7 +11,7 @@ from pathlib import Path
 
 from playwright.async_api import Browser, ConsoleMessage, Locator, Page, expect
 
-from dev.browser import chromium, ensure_axe
+from dev.clients.browser import chromium, ensure_axe
 
 MARKUP = '<img src="x" onerror="alert(1)"><b>bold</b>'
 WIDE = (1280, 900)

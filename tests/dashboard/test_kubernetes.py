@@ -14,7 +14,7 @@ from datetime import UTC, datetime, timedelta
 import pytest
 from playwright.async_api import Browser, Route, expect
 
-from dev.kubectl import wait
+from dev.clients.kubectl import wait
 from matriarch.common.reasons import Reason
 from matriarch.kube.client import Object
 from tests.apiserver import sqlite_world

@@ -13,7 +13,7 @@ import asyncpg
 import pytest
 from playwright.async_api import Browser, expect
 
-from dev.rootfs import Rootfs
+from dev.containers.rootfs import Rootfs
 from tests.dashboard.standalone import serve
 from tests.dashboard.tab import MARKUP, open_tab
 from tests.insights.workload_server import Postgres

@@ -10,9 +10,9 @@ from pathlib import Path
 
 import pytest
 
-from dev import conda
+from dev.clusters.ownership import own_namespace
 from dev.host import CACHE, PROJECT, lock
-from dev.ownership import own_namespace
+from dev.toolchain import conda
 
 NAMESPACE = "argocd"
 PACKAGES = conda.Ready(

@@ -10,10 +10,10 @@ import pytest
 
 from bench.availability.faults import Nodes
 from bench.history.keep import PodLogs
-from dev import cluster, install
+from dev.clients.kubectl import Kubectl
+from dev.clients.product import Cluster
+from dev.clusters import cluster, install
 from dev.host import STATE, DevError, lock
-from dev.kubectl import Kubectl
-from dev.product import Cluster
 from tests.e2e.fixtures import Operator, artifacts, namespace, orders, pytest_runtest_makereport
 
 __all__ = ["artifacts", "namespace", "orders", "pytest_runtest_makereport"]

@@ -12,12 +12,12 @@ from pathlib import Path
 
 import pytest
 
-from dev.dump import dump
+from dev.clients.dump import dump
+from dev.clients.kubectl import Kubectl, holds, wait
+from dev.clients.product import Cluster
+from dev.clusters.install import NAMESPACE, OPERATOR, active_operator
+from dev.clusters.ownership import own_namespace
 from dev.host import PROJECT, DevError
-from dev.install import NAMESPACE, OPERATOR, active_operator
-from dev.kubectl import Kubectl, holds, wait
-from dev.ownership import own_namespace
-from dev.product import Cluster
 
 SHARED = "matriarch-test"
 """The namespace of the cluster that tests share."""

@@ -8,9 +8,9 @@ import signal
 from dataclasses import dataclass
 
 from bench.common.processes import Process, pod_processes
+from dev.clients.kubectl import Object, wait
+from dev.clients.product import Cluster
 from dev.host import DevError
-from dev.kubectl import Object, wait
-from dev.product import Cluster
 from matriarch.postgres.lsn import parse_lsn
 
 VOLUME = "/var/lib/matriarch"

@@ -9,9 +9,9 @@ import sys
 import uuid
 from datetime import UTC, datetime, timedelta
 
+from dev.clients.kubectl import Kubectl, Object, wait
+from dev.clients.product import Cluster
 from dev.kubebox.node import PAUSE
-from dev.kubectl import Kubectl, Object, wait
-from dev.product import Cluster
 
 
 def another(orders: Cluster) -> str:

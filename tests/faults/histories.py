@@ -5,9 +5,9 @@ from __future__ import annotations
 import pytest
 
 from bench.history.ground import Ground
-from dev.cluster import Ground as Kubernetes
-from dev.kubectl import Kubectl
-from dev.product import Cluster
+from dev.clients.kubectl import Kubectl
+from dev.clients.product import Cluster
+from dev.clusters.cluster import Ground as Kubernetes
 from tests.e2e.fixtures import Operator
 
 

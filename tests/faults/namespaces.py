@@ -17,7 +17,7 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any, TypeVar
 
-from dev.privileges import need_privileges
+from dev.machine.privileges import need_privileges
 
 HERE = Path(__file__).parent
 

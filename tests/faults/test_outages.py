@@ -17,7 +17,7 @@ from bench.availability.placement import place_operator
 from bench.availability.records import readable, record
 from bench.availability.runs import Bench
 from bench.common.contenders import revision
-from dev.product import Cluster
+from dev.clients.product import Cluster
 
 RUNS = int(os.environ.get("RUNS", "1"))
 

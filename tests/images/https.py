@@ -11,8 +11,8 @@ from pathlib import Path
 
 import pytest
 
-from dev.hostconfig import write_secrets
-from tests.own_certificates import company_ca, issue
+from dev.machine.hostconfig import write_secrets
+from tests.support.own_certificates import company_ca, issue
 
 
 @contextlib.contextmanager

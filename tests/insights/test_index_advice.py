@@ -9,7 +9,7 @@ from dataclasses import asdict
 import pytest
 import pytest_asyncio
 
-from dev import rootfs
+from dev.containers import rootfs
 from matriarch.cli.doctor.performance import PerformanceFacts, check_performance
 from matriarch.cli.insights_output import format_report
 from matriarch.insights.postgresql.source import PostgresSource

@@ -16,7 +16,7 @@ from typing import Any
 
 import asyncpg
 
-from dev.rootfs import Rootfs, inner_pid
+from dev.containers.rootfs import Rootfs, inner_pid
 from matriarch.insights.postgresql.server import Server
 from matriarch.postgres.monitoring import INSIGHTS_ROLE, MONITOR_ROLE
 

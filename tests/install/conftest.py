@@ -12,9 +12,10 @@ from unittest import mock
 
 import pytest
 
-from dev import apiserver, conda, conda_environment, programs
+from dev.clients.kubectl import Kubectl
 from dev.host import CACHE, lock
-from dev.kubectl import Kubectl
+from dev.servers import apiserver
+from dev.toolchain import conda, conda_environment, programs
 
 OLDEST = "1.30.3"
 OLDEST_SERVER = conda.Ready(

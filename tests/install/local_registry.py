@@ -7,10 +7,10 @@ import shutil
 from collections.abc import Iterator
 from pathlib import Path
 
-from dev import registry
 from dev.host import PROJECT, run
-from dev.ports import free_port
-from dev.privileges import need_privileges
+from dev.machine.ports import free_port
+from dev.machine.privileges import need_privileges
+from dev.servers import registry
 
 
 @contextlib.contextmanager

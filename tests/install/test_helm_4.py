@@ -10,10 +10,11 @@ import json
 import pytest
 import yaml
 
-from dev import apiserver, programs
+from dev.clients.kubectl import Kubectl
+from dev.clusters.install import CHART, NAMESPACE, RELEASE, Helm
 from dev.host import PROJECT, DevError, run
-from dev.install import CHART, NAMESPACE, RELEASE, Helm
-from dev.kubectl import Kubectl
+from dev.servers import apiserver
+from dev.toolchain import programs
 from tests.compat.release import V0_4
 
 TARGET = (RELEASE, "--namespace", NAMESPACE)

@@ -12,9 +12,9 @@ from typing import Any
 
 import pytest
 
-from dev import apiserver
+from dev.clients.kubectl import Kubectl
 from dev.host import PROJECT
-from dev.kubectl import Kubectl
+from dev.servers import apiserver
 from matriarch.kube.client import Kube
 
 

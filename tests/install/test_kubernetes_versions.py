@@ -9,16 +9,16 @@ from typing import Any
 
 import pytest
 
-from dev import programs
-from dev.apiserver import ApiServer
+from dev.clients.kubectl import Kubectl
+from dev.clusters.install import CHART, Helm
 from dev.host import PROJECT
-from dev.install import CHART, Helm
-from dev.kubectl import Kubectl
+from dev.servers.apiserver import ApiServer
+from dev.toolchain import programs
 from matriarch.api.cluster.spec import DatabaseCluster
 from matriarch.api.model import refusals
-from tests.api_cases import BAD, GOOD
-from tests.api_manifests import manifest
 from tests.apiserver.http import Http
+from tests.specs.api_cases import BAD, GOOD
+from tests.specs.api_manifests import manifest
 
 CRDS = PROJECT / "crds"
 

@@ -10,12 +10,14 @@ from pathlib import Path
 
 import pytest
 
-from dev import conda, images, programs, release, release_images, start_check
+from dev.clients.kubectl import Kubectl
+from dev.clusters.install import Helm
+from dev.containers import images, start_check
 from dev.host import PROJECT, DevError, run
-from dev.install import Helm
 from dev.kubebox import nodeimages
-from dev.kubectl import Kubectl
-from dev.ports import free_port
+from dev.machine.ports import free_port
+from dev.publishing import release, release_images
+from dev.toolchain import conda, programs
 from matriarch import __version__
 from tests.install.local_registry import local_registry
 from tests.install.workflow_tools import ACTIONLINT

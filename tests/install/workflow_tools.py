@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dev import conda
+from dev.toolchain import conda
 
 ACTIONLINT = conda.Ready(
     ("actionlint=1.7.12=h8bc977c_0",),

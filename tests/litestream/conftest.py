@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from dev import gcs, s3
+from dev.servers import gcs, s3
 from matriarch.repository.spec import GcsStore, LocalStore, S3Store, StoreSpec
 from tests.litestream.shipping import Shipping
 

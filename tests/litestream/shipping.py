@@ -12,7 +12,7 @@ from pathlib import Path
 
 import apsw
 
-from dev import programs
+from dev.toolchain import programs
 from matriarch.backup.sqlite.litestream.recovery import ShippedDatabase
 from matriarch.backup.sqlite.litestream.sidecar import Sidecar, read_state
 from matriarch.common.cancellation import StopFlag

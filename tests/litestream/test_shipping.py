@@ -12,7 +12,7 @@ from typing import Any
 
 import pytest
 
-from dev.s3 import S3Server
+from dev.servers.s3 import S3Server
 from matriarch.backup.sqlite.litestream import config, sidecar
 from matriarch.common.errors import Corrupt, Refused
 from matriarch.common.reasons import Reason

@@ -8,7 +8,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from dev.kubectl import wait
+from dev.clients.kubectl import wait
 from matriarch.decide.maintenance.cleanup import Cleanup
 from matriarch.insights.postgresql import health_rules
 from matriarch.maintenance import postgresql, postgresql_cleanup

@@ -7,8 +7,9 @@ import socket
 
 import pytest
 
-from dev import conda, s3
 from dev.host import PROJECT, run
+from dev.servers import s3
+from dev.toolchain import conda
 from matriarch.migrations.comparison.scratch import Scratch
 from tests.install.workflow_tools import ACTIONLINT
 from tests.migrations.checks import check, deploy, matriarch

@@ -15,9 +15,10 @@ from pathlib import Path
 
 import pytest
 
-from dev import prisma, programs
 from dev.applications.packages import npm_packages
-from dev.kubectl import wait
+from dev.clients.kubectl import wait
+from dev.migration_tools import prisma
+from dev.toolchain import programs
 from matriarch.backup.postgresql.dump.backup import BackupRequest, backup
 from matriarch.common import pki
 from matriarch.jobs.migration_spec import MigrateTask, MigrationOptions

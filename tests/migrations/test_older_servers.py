@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from dev import conda_environment
+from dev.toolchain import conda_environment
 from tests.migrations.checks import check, deploy, matriarch
 from tests.migrations.project import Project
 from tests.postgres.online_import.servers import PASSWORD, LocalServer

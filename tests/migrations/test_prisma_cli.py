@@ -7,8 +7,8 @@ from dataclasses import replace
 
 import pytest
 
-from dev import prisma as installation
-from dev.prisma import Prisma
+from dev.migration_tools import prisma as installation
+from dev.migration_tools.prisma import Prisma
 from matriarch.migrations.deploy import DeployFailed
 from tests.migrations.project import Project
 from tests.postgres.backup.bed import Postgres

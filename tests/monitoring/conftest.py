@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 import yaml
 
-from dev import programs
 from dev.host import DevError
+from dev.toolchain import programs
 from tests.monitoring.engine import Engine, groups
 
 

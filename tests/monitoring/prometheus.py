@@ -12,9 +12,9 @@ from pathlib import Path
 
 import yaml
 
-from dev import programs
-from dev.kubectl import Kubectl, wait
-from dev.ports import free_port
+from dev.clients.kubectl import Kubectl, wait
+from dev.machine.ports import free_port
+from dev.toolchain import programs
 from tests.monitoring.engine import FOLDER, Object, groups, minutes
 
 INTERVAL = "3s"

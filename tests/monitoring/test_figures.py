@@ -12,7 +12,7 @@ import pytest
 import yaml
 
 from dev.host import PROJECT
-from dev.ports import free_port
+from dev.machine.ports import free_port
 from matriarch.api.cluster.defaults import fill
 from matriarch.api.cluster.spec import DatabaseCluster
 from matriarch.controller.backup import objectives

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from dev import rootfs
+from dev.containers import rootfs
 from dev.host import DevError
 from tests.postgres.debian_server import server_rootfs
 from tests.postgres.pgbox import POSTGRES_VERSION, Box, make_box

@@ -8,10 +8,10 @@ from __future__ import annotations
 import shutil
 from pathlib import Path
 
-from dev import rootfs
+from dev.containers import rootfs
 from dev.host import CACHE, PROJECT, DevError, lock, need_tools, run, unmount_below
-from dev.hostconfig import apt_settings, debian_archives
-from dev.privileges import need_privileges
+from dev.machine.hostconfig import apt_settings, debian_archives
+from dev.machine.privileges import need_privileges
 from matriarch.postgres.version import VERSIONS
 
 

@@ -11,7 +11,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from dev.host import PROJECT, DevError, MissingPrerequisiteError, run
-from dev.privileges import is_privileged
+from dev.machine.privileges import is_privileged
 from tests.postgres.backup.bed import install_tools
 from tests.postgres.debian_server import server_rootfs
 from tests.postgres.pgbox import POSTGRES_VERSION

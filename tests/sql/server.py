@@ -9,7 +9,7 @@ import subprocess
 from collections.abc import Iterator
 from pathlib import Path
 
-from dev.ports import free_port
+from dev.machine.ports import free_port
 from tests.postgres.archive.archivebed import wait
 from tests.sql.programs import Programs
 from tests.sql.proxy import FORWARDED, filtering_proxy

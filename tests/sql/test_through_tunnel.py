@@ -13,7 +13,8 @@ from types import SimpleNamespace
 import pytest
 from aiohttp import web
 
-from dev import node, prisma
+from dev.migration_tools import prisma
+from dev.toolchain import node
 from matriarch.common import pki
 from matriarch.kube.portforward import PROTOCOL
 from matriarch.resources import names, secrets

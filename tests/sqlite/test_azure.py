@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dev import azurite
+from dev.servers import azurite
 from tests.sqlite.support import Project, exercise_every_command
 
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dev import gcs
+from dev.servers import gcs
 from tests.sqlite.support import Project, exercise_every_command
 
 

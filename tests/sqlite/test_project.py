@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from dev import gcs, s3
+from dev.servers import gcs, s3
 from tests.sqlite.support import query
 from tests.unit.cli.project import support
 from tests.unit.cli.project.support import KEY, URL, result, run

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dev import s3
+from dev.servers import s3
 from tests.sqlite.support import Project, exercise_every_command
 
 

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from dev.rootfs import Rootfs
+from dev.containers.rootfs import Rootfs
 from tests.postgres.conftest import pg_rootfs, pg_template
 from tests.topology.servers import Servers
 

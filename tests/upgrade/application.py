@@ -10,8 +10,8 @@ from typing import Any
 import asyncpg
 import pytest
 
-from dev.kubectl import Object, holds, wait
-from dev.product import Cluster, Database, resource
+from dev.clients.kubectl import Object, holds, wait
+from dev.clients.product import Cluster, Database, resource
 
 TIMEOUT = 420.0  # seconds; a deploy runs four Jobs
 SCHEMA = """

@@ -10,11 +10,12 @@ from pathlib import Path
 
 import pytest
 
-from dev import cluster, images, install
-from dev.dump import dump
+from dev.clients.dump import dump
+from dev.clients.kubectl import Kubectl
+from dev.clusters import cluster, install
+from dev.clusters.ownership import own_namespace
+from dev.containers import images
 from dev.host import PROJECT, DevError
-from dev.kubectl import Kubectl
-from dev.ownership import own_namespace
 from tests.compat.release import RELEASES, Release
 
 CLUSTER_NAME = os.environ.get("TEST_CLUSTER", "upgrade")

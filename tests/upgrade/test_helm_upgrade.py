@@ -14,10 +14,10 @@ from pathlib import Path
 import pytest
 
 from bench.common.load import Load
-from dev import install
-from dev.cluster import Ground
-from dev.kubectl import Kubectl, Object, wait
-from dev.product import Cluster, one_shot, resource, s3_store
+from dev.clients.kubectl import Kubectl, Object, wait
+from dev.clients.product import Cluster, one_shot, resource, s3_store
+from dev.clusters import install
+from dev.clusters.cluster import Ground
 from tests.compat.release import V0_3_FIRST, V0_4, V0_5, Release
 from tests.upgrade.application import Application
 from tests.upgrade.conftest import Version

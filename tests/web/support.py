@@ -14,10 +14,10 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
+from dev.clients.kubectl import wait
 from dev.generate import openapi
 from dev.host import PROJECT
-from dev.kubectl import wait
-from dev.ports import free_port
+from dev.machine.ports import free_port
 from matriarch.web.routes import BACKUPS, ROUTES
 
 KEY = "5f" * 16 + "0123456789abcdef" * 2

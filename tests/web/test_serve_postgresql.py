@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from dev.kubectl import wait
+from dev.clients.kubectl import wait
 from matriarch.web.routes import BACKUPS, REPLICATION
 from tests.postgres.backup.bed import Postgres
 from tests.postgres.backup.conftest import short_folder, target, target_server, tools

@@ -13,7 +13,7 @@ from aiohttp import web
 from aiohttp.test_utils import TestClient as Client
 from aiohttp.test_utils import TestServer as Server
 
-from dev.ports import free_port
+from dev.machine.ports import free_port
 from matriarch.cli.serve import schedule
 from matriarch.cli.serve.operations import Operation
 from matriarch.cli.serve.options import ServeOptions

@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from dev.kubectl import wait
+from dev.clients.kubectl import wait
 from matriarch.backup.sqlite import backup as engine
 from matriarch.jobs.spec import BackupTask
 from matriarch.repository import names

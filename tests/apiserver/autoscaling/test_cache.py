@@ -1,6 +1,6 @@
 """The cache's Deployment on a real API server, and its settings on the image's Valkey."""
 
-from dev import rootfs
+from dev.containers import rootfs
 from matriarch.common import pki
 from matriarch.controller.cache import reconcile_cache
 from matriarch.controller.env import MANAGER

@@ -19,7 +19,7 @@ from matriarch.decide.cluster.server_certificate import DELIVERY
 from matriarch.kube.errors import Invalid
 from matriarch.postgres.config.locale import ClusterLocale
 from tests.apiserver.cluster_world import ClusterWorld, cluster_world
-from tests.own_certificates import company_ca, dns_names, issue, tls_secret
+from tests.support.own_certificates import company_ca, dns_names, issue, tls_secret
 
 __all__ = ["cluster_world"]
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from dev.kubectl import Kubectl
+from dev.clients.kubectl import Kubectl
 from matriarch.common import pki
 from matriarch.common.errors import Unavailable
 from tests.apiserver.cluster_world import (

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from dev.kubectl import Kubectl, KubectlError
+from dev.clients.kubectl import Kubectl, KubectlError
 from matriarch.common import pki
 from matriarch.controller.cluster.reconcile import MEANWHILE
 from matriarch.decide.ha.lease_codec import from_manifest

@@ -7,7 +7,7 @@ import json
 
 import pytest
 
-from dev.kubectl import Kubectl
+from dev.clients.kubectl import Kubectl
 from matriarch.controller.cluster import gather
 from matriarch.controller.cluster.reconcile import MEANWHILE
 from matriarch.kube.errors import Invalid

@@ -15,9 +15,9 @@ from dataclasses import replace
 import aiohttp
 import pytest
 
+from dev.clients.kubectl import Kubectl
 from dev.host import PROJECT
-from dev.kubectl import Kubectl
-from dev.ports import free_port
+from dev.machine.ports import free_port
 from matriarch.controller.agent_client import AgentClient
 from matriarch.controller.env import MANAGER, Env
 from matriarch.controller.health import Health

@@ -9,19 +9,19 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 
+from dev.clients.kubectl import Kubectl, KubectlError
 from dev.generate.files import KINDS
 from dev.host import PROJECT
-from dev.kubectl import Kubectl, KubectlError
 from matriarch.api.model import Resource
 from matriarch.common.units import QUANTITY
-from tests.api_cases import BAD, GOOD
-from tests.api_manifests import API_VERSION, Bad, manifest
 from tests.apiserver.http import Http
+from tests.specs.api_cases import BAD, GOOD
+from tests.specs.api_manifests import API_VERSION, Bad, manifest
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-    from dev.apiserver import ApiServer
+    from dev.servers.apiserver import ApiServer
 
 MODELS: dict[str, type[Resource]] = {m.__name__: m for m in KINDS}
 SAMPLES = sorted((PROJECT / "manifests/samples").glob("*.yaml"))

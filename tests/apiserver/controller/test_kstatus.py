@@ -7,9 +7,9 @@ import subprocess
 
 import pytest
 
-from dev import programs
 from dev.host import DevError
-from tests.condition_rows import ROWS, Row
+from dev.toolchain import programs
+from tests.support.condition_rows import ROWS, Row
 
 
 @pytest.fixture(scope="module")

@@ -10,7 +10,7 @@ from contextlib import aclosing
 
 import pytest
 
-from dev.apiserver import ApiServer
+from dev.servers.apiserver import ApiServer
 from matriarch.common.errors import Refused, Unavailable
 from matriarch.kube.client import Kube, Object
 from matriarch.kube.config import connection

@@ -14,7 +14,7 @@ from typing import Any
 
 import pytest
 
-from dev.kubectl import Kubectl
+from dev.clients.kubectl import Kubectl
 from matriarch.common import pki
 from tests.apiserver.backup_world import Clocked
 from tests.apiserver.cluster_world import IMAGE, ClusterWorld, cluster_world

@@ -6,8 +6,8 @@ import asyncio
 import os
 import sys
 
-from dev.apiserver import ApiServer
 from dev.host import PROJECT
+from dev.servers.apiserver import ApiServer
 from matriarch.resources.names import RESTART
 from tests.apiserver.backup_world import World
 

@@ -6,7 +6,7 @@ import time
 
 import pytest
 
-from dev.apiserver import ApiServer
+from dev.servers.apiserver import ApiServer
 from matriarch.cli.terminal import Exit
 from matriarch.resources.names import COMPARE, REPAIR, RESTART, SWITCHOVER
 from tests.apiserver.backup_world import World

@@ -18,9 +18,9 @@ from matriarch.controller.restore.reconcile import reconcile_restore
 from matriarch.controller.topology import home
 from matriarch.resources import names
 from matriarch.topology.engine import Obstacle
-from tests.api_manifests import S3
 from tests.apiserver.cluster_world import cluster_world
 from tests.apiserver.topology.scripted import engine, members, serves, settle
+from tests.specs.api_manifests import S3
 
 __all__ = ["cluster_world", "engine"]
 

@@ -6,9 +6,9 @@ import pytest
 
 from matriarch.resources import names
 from matriarch.resources.config import KEY
-from tests.api_manifests import manifest
 from tests.apiserver.cluster_world import cluster_world
-from tests.refused_customization import required_nodes
+from tests.specs.api_manifests import manifest
+from tests.specs.refused_customization import required_nodes
 
 __all__ = ["cluster_world"]
 

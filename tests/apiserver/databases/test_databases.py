@@ -16,9 +16,9 @@ from matriarch.decide.database.libraries import PRELOADED_FOR
 from matriarch.decide.database.report import Outcome
 from matriarch.resources import names
 from matriarch.resources.config import KEY, PRELOAD
-from tests.api_manifests import REPLICA, SQLITE, manifest
 from tests.apiserver.backup_world import condition
 from tests.apiserver.cluster_world import cluster_world
+from tests.specs.api_manifests import REPLICA, SQLITE, manifest
 
 __all__ = ["cluster_world"]
 

@@ -6,11 +6,11 @@ from typing import TYPE_CHECKING
 
 import pytest
 
+from dev.clusters.ownership import LABEL, VALUE, own_namespace
 from dev.host import DevError
-from dev.ownership import LABEL, VALUE, own_namespace
 
 if TYPE_CHECKING:
-    from dev.kubectl import Kubectl
+    from dev.clients.kubectl import Kubectl
 
 
 @pytest.mark.parametrize("empty", [False, True])

@@ -17,9 +17,9 @@ from matriarch.controller.reconcile import RECONCILERS
 from matriarch.controller.role.reconcile import ROLES_OF_CLUSTER
 from matriarch.jobs.import_spec import Report
 from matriarch.kube import kinds
-from tests.api_manifests import manifest
 from tests.apiserver.backup_world import condition, events
 from tests.apiserver.jobs.restores import source as cluster_with_backup
+from tests.specs.api_manifests import manifest
 
 URL = "postgresql://shop:hunter2@db.invalid/shop"
 

@@ -18,9 +18,9 @@ from typing import Any
 import pytest
 import yaml
 
-from dev import programs
+from dev.clients.kubectl import Kubectl, KubectlError, kubectl_command
 from dev.host import PROJECT
-from dev.kubectl import Kubectl, KubectlError, kubectl_command
+from dev.toolchain import programs
 from matriarch.api.cluster.defaults import fill
 from matriarch.api.cluster.spec import DatabaseCluster
 from matriarch.cli.kubernetes.audit import audit_secret_policy
@@ -32,7 +32,7 @@ from matriarch.resources.jobs.job import labels
 from matriarch.resources.pod import pod as instance_pod
 from matriarch.resources.pooler import pooler
 from matriarch.resources.rbac import access, pooler_readiness_access
-from tests.api_manifests import manifest
+from tests.specs.api_manifests import manifest
 
 CHART = PROJECT / "helm/matriarch"
 NAMESPACE = "matriarch-system"

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from dev.kubectl import Kubectl
+from dev.clients.kubectl import Kubectl
 from tests.apiserver.cluster_world import ClusterWorld, cluster_world
 from tests.unit.cli.support import matriarch
 
@@ -18,7 +18,7 @@ BACKUP, REPLICATION = (("--env-file", str(SAMPLES / name)) for name in ("backup.
 async def test_a_cluster_gets_its_backups_and_keeps_the_rest(cluster_world: ClusterWorld, api_server: object) -> None:
     stores = [{"name": "main", "local": {"size": "1Gi"}}]
     await cluster_world.create(instances=2, backup={"stores": stores})
-    kubeconfig = str(api_server.kubeconfig)  # type: ignore[attr-defined]  # dev.apiserver.ApiServer
+    kubeconfig = str(api_server.kubeconfig)  # type: ignore[attr-defined]  # dev.servers.apiserver.ApiServer
     for _ in range(2):
         done = matriarch("import-settings", "orders", "-n", cluster_world.namespace, KUBECONFIG=kubeconfig, **SETTINGS)
         assert done.returncode == 0, done.stderr
@@ -70,7 +70,7 @@ async def test_files_imported_one_by_one_keep_each_other(
     cluster_world: ClusterWorld, api_server: object, tmp_path: Path
 ) -> None:
     await cluster_world.create(instances=3)
-    kubeconfig = str(api_server.kubeconfig)  # type: ignore[attr-defined]  # dev.apiserver.ApiServer
+    kubeconfig = str(api_server.kubeconfig)  # type: ignore[attr-defined]  # dev.servers.apiserver.ApiServer
     (tmp_path / "key.json").write_text("{}")
     (tmp_path / "local.env").write_text("BACKUP_GCS_KEY_FILE=key.json")
     backup = (*BACKUP, "--env-file", str(tmp_path / "local.env"))

@@ -31,7 +31,7 @@ from tests.apiserver.recovery_world import NEW_SYSTEM, checked, file_of, physica
 from tests.apiserver.replacing_world import INSTANCES, Orders, hear, orders_of
 
 if TYPE_CHECKING:
-    from dev.apiserver import ApiServer
+    from dev.servers.apiserver import ApiServer
 
 STEPS = [
     "check",

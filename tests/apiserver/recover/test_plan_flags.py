@@ -9,9 +9,9 @@ import pytest
 
 from matriarch.cli.recover.journal import Journal, write_journal
 from matriarch.decide.recover.steps import Action, Plan, RecoveryStep
-from tests.api_manifests import REPLICA, manifest
 from tests.apiserver.backup_world import SYSTEM
 from tests.insights.health.cli import matriarch
+from tests.specs.api_manifests import REPLICA, manifest
 
 
 @pytest.fixture

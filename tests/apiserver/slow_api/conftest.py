@@ -13,7 +13,7 @@ import aiohttp
 import pytest
 from aiohttp import web
 
-from dev.apiserver import ApiServer
+from dev.servers.apiserver import ApiServer
 from matriarch.kube.client import Kube
 from matriarch.kube.config import connection
 

@@ -12,7 +12,7 @@ from matriarch.controller.queue import Key
 from matriarch.controller.topology import reconcile
 from matriarch.resources.members import SERVES_LABEL
 from matriarch.topology.engine import MemberState, Outcome
-from tests.api_manifests import S3
+from tests.specs.api_manifests import S3
 
 WRITERS = {"mode": "master-master"}
 

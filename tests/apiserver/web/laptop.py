@@ -19,8 +19,8 @@ from aiohttp import web
 from aiohttp.test_utils import TestServer
 from yarl import URL
 
-from dev.apiserver import ApiServer
 from dev.host import PROJECT
+from dev.servers.apiserver import ApiServer
 from matriarch.postgres.monitoring import METRICS_PORT, QUERIES_PORT
 from tests.apiserver.backup_world import World
 from tests.apiserver.web.routes import MockMonitor, bind, instances, monitor_tls

@@ -18,10 +18,10 @@ import aiohttp
 import pytest
 import yaml
 
-from dev.apiserver import ApiServer
+from dev.clients.kubectl import Kubectl, kubectl_command, wait
 from dev.host import PROJECT
-from dev.kubectl import Kubectl, kubectl_command, wait
-from dev.ports import free_port
+from dev.machine.ports import free_port
+from dev.servers.apiserver import ApiServer
 from matriarch.decide.ha.lease import LeaseState, Member
 from matriarch.decide.ha.lease_codec import to_manifest
 from matriarch.kube.client import Object

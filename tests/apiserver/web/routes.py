@@ -15,8 +15,8 @@ import yaml
 from aiohttp import web
 from aiohttp.test_utils import TestClient, TestServer
 
-from dev.apiserver import ApiServer
 from dev.host import PROJECT
+from dev.servers.apiserver import ApiServer
 from matriarch.common import pki
 from matriarch.common.documents import to_document
 from matriarch.kube.client import Object

@@ -8,8 +8,8 @@ import sys
 
 import pytest
 
-from dev.apiserver import ApiServer
 from dev.host import PROJECT
+from dev.servers.apiserver import ApiServer
 from matriarch.cli.terminal import Exit
 from matriarch.kube.lease import LOCK, WATCHES_LABEL
 from tests.apiserver.backup_world import World

@@ -11,9 +11,9 @@ from dataclasses import dataclass
 
 import pytest
 
-from dev.apiserver import ApiServer
+from dev.clients.kubectl import wait
 from dev.host import PROJECT
-from dev.kubectl import wait
+from dev.servers.apiserver import ApiServer
 from matriarch.common.errors import Refused
 from matriarch.kube.client import Object
 from matriarch.kube.config import connection

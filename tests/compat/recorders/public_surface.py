@@ -8,7 +8,7 @@ import tempfile
 import time
 from pathlib import Path
 
-from dev.kubectl import wait
+from dev.clients.kubectl import wait
 from tests.compat import controller, monitor, surface
 from tests.compat.postgres import workspace
 from tests.compat.release import V0_3_FIRST, Checkout, Release

@@ -9,7 +9,7 @@ import sys
 from pathlib import Path
 from typing import Any
 
-from dev import rootfs
+from dev.containers import rootfs
 from dev.host import PROJECT
 from tests.compat.postgres import workspace
 from tests.compat.release import V0_3_SECOND, V0_4, Checkout, Release

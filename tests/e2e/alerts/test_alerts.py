@@ -12,9 +12,9 @@ from pathlib import Path
 import asyncpg
 import pytest
 
-from dev.kubectl import condition, wait
-from dev.ownership import own_namespace
-from dev.product import Cluster, Database, one_shot, resource, s3_store
+from dev.clients.kubectl import condition, wait
+from dev.clients.product import Cluster, Database, one_shot, resource, s3_store
+from dev.clusters.ownership import own_namespace
 from tests.monitoring.dashboards import dashboard_queries
 from tests.monitoring.engine import metric_names, rules
 from tests.monitoring.prometheus import Prometheus, run_prometheus, scaled_rules, scrape_job

@@ -8,9 +8,9 @@ from dataclasses import replace
 import asyncpg
 import pytest
 
+from dev.clients.kubectl import wait
+from dev.clients.product import Cluster
 from dev.host import PROJECT
-from dev.kubectl import wait
-from dev.product import Cluster
 from tests.insights.health.cli import document
 
 pytestmark = pytest.mark.timeout(400, func_only=True)

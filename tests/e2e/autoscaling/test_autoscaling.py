@@ -7,8 +7,8 @@ import ssl
 import asyncpg
 import pytest
 
-from dev.kubectl import holds, wait
-from dev.product import Cluster
+from dev.clients.kubectl import holds, wait
+from dev.clients.product import Cluster
 
 pytestmark = pytest.mark.timeout(850)
 

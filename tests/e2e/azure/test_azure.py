@@ -8,10 +8,10 @@ from pathlib import Path
 
 import pytest
 
-from dev import azurite
-from dev import cluster as dev_cluster
-from dev.kubectl import Kubectl
-from dev.product import Cluster, one_shot, resource
+from dev.clients.kubectl import Kubectl
+from dev.clients.product import Cluster, one_shot, resource
+from dev.clusters import cluster as dev_cluster
+from dev.servers import azurite
 from tests.e2e.fixtures import Operator
 from tests.e2e.inside import wait_archived
 from tests.postgres.backup import faultproxy

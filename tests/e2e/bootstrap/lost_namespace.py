@@ -5,8 +5,8 @@ from __future__ import annotations
 import base64
 import os
 
-from dev.kubectl import Object
-from dev.product import Cluster
+from dev.clients.kubectl import Object
+from dev.clients.product import Cluster
 
 TIMEOUT = 600.0
 

@@ -10,9 +10,9 @@ from dataclasses import replace
 import asyncpg
 import pytest
 
-from dev.cluster import Ground
-from dev.kubectl import Kubectl, holds, wait
-from dev.product import Cluster, cluster_manifest, one_shot, resource, s3_store
+from dev.clients.kubectl import Kubectl, holds, wait
+from dev.clients.product import Cluster, cluster_manifest, one_shot, resource, s3_store
+from dev.clusters.cluster import Ground
 from tests.e2e.bootstrap.lost_namespace import TIMEOUT, core_object, lose_namespace, new_key
 from tests.e2e.inside import wait_archived, wait_condition
 

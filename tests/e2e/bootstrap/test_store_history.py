@@ -23,11 +23,11 @@ import pytest
 from bench.availability.faults import FAULTS, Victim
 from bench.common.client import CLIENT_ERRORS
 from bench.common.load import Load
-from dev import s3
-from dev.cluster import Nodes
+from dev.clients.kubectl import Kubectl, Object, wait
+from dev.clients.product import Cluster, cluster_manifest, one_shot, resource, s3_store
+from dev.clusters.cluster import Nodes
 from dev.host import DevError
-from dev.kubectl import Kubectl, Object, wait
-from dev.product import Cluster, cluster_manifest, one_shot, resource, s3_store
+from dev.servers import s3
 from tests.e2e.bootstrap.lost_namespace import TIMEOUT, core_object, lose_namespace, new_key
 from tests.e2e.inside import Inside
 

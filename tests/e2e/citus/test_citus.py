@@ -9,9 +9,9 @@ import pytest
 
 from bench.availability.faults import FAULTS, Victim, struck
 from bench.common.client import Resolver
-from dev import images
-from dev.kubectl import holds, wait
-from dev.product import Cluster, Database, resource
+from dev.clients.kubectl import holds, wait
+from dev.clients.product import Cluster, Database, resource
+from dev.containers import images
 from matriarch.sql.sessions import DRIVER_ERRORS
 from tests.topology.citus.bank import ACCOUNTS, BALANCE, IMAGE_VARIABLE, SCHEMA, transferring
 

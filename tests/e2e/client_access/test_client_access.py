@@ -9,12 +9,12 @@ import uuid
 import asyncpg
 import pytest
 
-from dev import cluster as dev_cluster
-from dev.kubectl import Kubectl, condition, wait
-from dev.product import Cluster, one_shot, resource, s3_store
+from dev.clients.kubectl import Kubectl, condition, wait
+from dev.clients.product import Cluster, one_shot, resource, s3_store
+from dev.clusters import cluster as dev_cluster
 from tests.e2e.fixtures import Operator
 from tests.e2e.inside import condition_of
-from tests.own_certificates import company_ca, dns_names, issue, tls_secret
+from tests.support.own_certificates import company_ca, dns_names, issue, tls_secret
 
 pytestmark = pytest.mark.timeout(800)
 

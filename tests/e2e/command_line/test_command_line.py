@@ -18,8 +18,8 @@ from typing import Any
 import asyncpg
 import pytest
 
-from dev.kubectl import wait
-from dev.product import Cluster
+from dev.clients.kubectl import wait
+from dev.clients.product import Cluster
 
 pytestmark = pytest.mark.timeout(420)
 

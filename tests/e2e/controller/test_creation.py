@@ -5,8 +5,8 @@ from __future__ import annotations
 import asyncpg
 import pytest
 
-from dev.kubectl import Kubectl, KubectlError, condition
-from dev.product import Cluster
+from dev.clients.kubectl import Kubectl, KubectlError, condition
+from dev.clients.product import Cluster
 
 
 @pytest.mark.core

@@ -7,8 +7,8 @@ from pathlib import Path
 import pytest
 
 from bench.common.load import Load
-from dev.kubectl import Kubectl, condition, wait
-from dev.product import Cluster
+from dev.clients.kubectl import Kubectl, condition, wait
+from dev.clients.product import Cluster
 from tests.e2e.fixtures import Operator
 
 

@@ -7,8 +7,8 @@ from typing import Any
 
 import pytest
 
-from dev.kubectl import Kubectl, KubectlError, condition, wait
-from dev.product import Cluster, cluster_manifest, resource
+from dev.clients.kubectl import Kubectl, KubectlError, condition, wait
+from dev.clients.product import Cluster, cluster_manifest, resource
 from tests.e2e.inside import condition_of, wait_condition
 
 

@@ -13,10 +13,10 @@ import asyncpg
 import pytest
 import yaml
 
-from dev import images
 from dev.applications.wagtail import Wagtail
-from dev.kubectl import holds, wait
-from dev.product import Cluster, Database, one_shot, resource, s3_store
+from dev.clients.kubectl import holds, wait
+from dev.clients.product import Cluster, Database, one_shot, resource, s3_store
+from dev.containers import images
 from tests.topology.citus.bank import IMAGE_VARIABLE
 from tests.topology.conversion.shop import ORDERS, SHOP
 

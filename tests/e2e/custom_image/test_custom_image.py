@@ -7,11 +7,11 @@ from urllib.parse import urlsplit
 
 import pytest
 
-from dev import images
-from dev.cluster import Ground
+from dev.clients.kubectl import Kubectl, holds, wait
+from dev.clients.product import Cluster, Database, one_shot, resource, s3_store
+from dev.clusters.cluster import Ground
+from dev.containers import images
 from dev.host import PROJECT
-from dev.kubectl import Kubectl, holds, wait
-from dev.product import Cluster, Database, one_shot, resource, s3_store
 
 pytestmark = [pytest.mark.timeout(1200), pytest.mark.beside]
 

@@ -12,9 +12,9 @@ from urllib.parse import urlsplit
 
 import pytest
 
-from dev.cluster import Ground
-from dev.kubectl import Kubectl, Object, wait
-from dev.product import Cluster, one_shot, resource, s3_store
+from dev.clients.kubectl import Kubectl, Object, wait
+from dev.clients.product import Cluster, one_shot, resource, s3_store
+from dev.clusters.cluster import Ground
 from matriarch.common.architecture import node_architecture
 from tests.e2e.fixtures import Operator
 from tests.e2e.inside import Inside, events, wait_archived, wait_condition

@@ -9,10 +9,10 @@ from urllib.parse import urlsplit
 import asyncpg
 import pytest
 
+from dev.clients.kubectl import condition, holds, wait
+from dev.clients.product import Cluster, Database, one_shot, resource, s3_store
 from dev.codepal import schema
 from dev.host import PROJECT
-from dev.kubectl import condition, holds, wait
-from dev.product import Cluster, Database, one_shot, resource, s3_store
 from matriarch.decide.database.libraries import PRELOADED_FOR, PRELOADED_FOR_UNKNOWN
 
 pytestmark = pytest.mark.timeout(880)

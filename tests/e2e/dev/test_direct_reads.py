@@ -7,11 +7,11 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from dev import reads
-from dev.kubectl import Kubectl, KubectlError
+from dev.clients import reads
+from dev.clients.kubectl import Kubectl, KubectlError
 
 if TYPE_CHECKING:
-    from dev.cluster import Ground
+    from dev.clusters.cluster import Ground
 
 
 @pytest.fixture

@@ -10,12 +10,14 @@ from collections.abc import Iterator
 
 import pytest
 
-from dev import dashboard, images, install
-from dev.cluster import Ground, Nodes
+from dev.clients import dashboard
+from dev.clients.kubectl import Kubectl, holds, wait
+from dev.clients.product import Cluster
+from dev.clusters import install
+from dev.clusters.cluster import Ground, Nodes
+from dev.containers import images
 from dev.demo import NAMESPACE, s3_servers
 from dev.host import run
-from dev.kubectl import Kubectl, holds, wait
-from dev.product import Cluster
 from tests.dashboard.tab import visit_every_page
 from tests.e2e.laptop import DOCKER, KIND, Laptop, laptop_for
 

@@ -11,15 +11,15 @@ from typing import TYPE_CHECKING
 
 import pytest
 
+from dev.clients.kubectl import KubectlError, holds, wait
 from dev.kubebox.volumes import Volume
-from dev.kubectl import KubectlError, holds, wait
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
     from pathlib import Path
 
-    from dev.cluster import Ground, Nodes
-    from dev.kubectl import Kubectl, Object
+    from dev.clients.kubectl import Kubectl, Object
+    from dev.clusters.cluster import Ground, Nodes
 
 MIB = 2**20
 SERVER = "import http.server as h; h.ThreadingHTTPServer(('', 8000), h.SimpleHTTPRequestHandler).serve_forever()"

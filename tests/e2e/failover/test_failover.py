@@ -11,8 +11,8 @@ from bench.availability.faults import API_AWAY, FAULTS
 from bench.availability.runs import Bench
 from bench.stability.cases import CASES
 from bench.stability.trial import run_trial
-from dev.cluster import Nodes
-from dev.product import Cluster
+from dev.clients.product import Cluster
+from dev.clusters.cluster import Nodes
 
 pytestmark = pytest.mark.usefixtures("lawful")
 

@@ -9,8 +9,8 @@ import sys
 import pytest
 
 from bench.availability.faults import Nodes
-from dev.kubectl import Kubectl, wait
-from dev.product import Cluster
+from dev.clients.kubectl import Kubectl, wait
+from dev.clients.product import Cluster
 from tests.e2e.inside import Inside, condition_of, lose_instances, wait_condition
 
 pytestmark = pytest.mark.timeout(600)

@@ -9,8 +9,8 @@ import pytest
 
 from bench.history.piece import Piece
 from bench.history.schedule import Blow, Round
-from dev.cluster import Nodes
-from dev.product import Cluster
+from dev.clients.product import Cluster
+from dev.clusters.cluster import Nodes
 
 
 @pytest.mark.core

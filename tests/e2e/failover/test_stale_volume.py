@@ -11,9 +11,9 @@ from pathlib import Path
 import pytest
 
 from bench.availability.faults import FAULTS, Nodes, Victim
-from dev.cluster import Ground
-from dev.kubectl import wait
-from dev.product import Cluster
+from dev.clients.kubectl import wait
+from dev.clients.product import Cluster
+from dev.clusters.cluster import Ground
 from matriarch.decide.ha.lease_codec import from_manifest
 from matriarch.postgres.lsn import parse_lsn
 from tests.e2e.inside import Inside

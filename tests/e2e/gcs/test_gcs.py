@@ -9,9 +9,9 @@ import uuid
 
 import pytest
 
-from dev import cluster as dev_cluster
-from dev.kubectl import Kubectl
-from dev.product import Cluster, one_shot, resource
+from dev.clients.kubectl import Kubectl
+from dev.clients.product import Cluster, one_shot, resource
+from dev.clusters import cluster as dev_cluster
 from tests.e2e.fixtures import Operator
 from tests.e2e.inside import wait_archived
 

@@ -7,9 +7,9 @@ import uuid
 import pytest
 import yaml
 
+from dev.clients.kubectl import wait
+from dev.clients.product import Cluster, cluster_manifest, resource, s3_store
 from dev.host import PROJECT, run
-from dev.kubectl import wait
-from dev.product import Cluster, cluster_manifest, resource, s3_store
 from tests.e2e import argocd
 
 pytestmark = pytest.mark.timeout(1200)

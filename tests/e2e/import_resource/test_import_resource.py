@@ -8,9 +8,9 @@ import asyncpg
 import pytest
 
 from dev.applications.prisma_shop import PrismaShop
-from dev.imports import Import, as_superuser, hosted_database, pooled
-from dev.kubectl import condition, holds, wait
-from dev.product import Cluster, Database, resource
+from dev.clients.imports import Import, as_superuser, hosted_database, pooled
+from dev.clients.kubectl import condition, holds, wait
+from dev.clients.product import Cluster, Database, resource
 from tests.postgres.import_resource.pooler_pod import LEFTOVERS, TABLE, writing
 
 pytestmark = pytest.mark.timeout(600, func_only=True)

@@ -9,9 +9,9 @@ from functools import partial
 import asyncpg
 import pytest
 
-from dev import dashboard
-from dev.kubectl import wait
-from dev.product import Database
+from dev.clients import dashboard
+from dev.clients.kubectl import wait
+from dev.clients.product import Database
 from tests.insights.health.cli import document
 
 pytestmark = pytest.mark.timeout(600)

@@ -6,9 +6,9 @@ import asyncio
 
 import pytest
 
-from dev import dashboard
-from dev.kubectl import wait
-from dev.product import Cluster
+from dev.clients import dashboard
+from dev.clients.kubectl import wait
+from dev.clients.product import Cluster
 from tests.dashboard.tab import visit_every_page
 from tests.e2e.inside import lose_instances, wait_condition
 

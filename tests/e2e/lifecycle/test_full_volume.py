@@ -7,8 +7,8 @@ import contextlib
 import asyncpg
 import pytest
 
-from dev.kubectl import Kubectl, wait
-from dev.product import Cluster
+from dev.clients.kubectl import Kubectl, wait
+from dev.clients.product import Cluster
 from tests.e2e.inside import VOLUME, Inside, condition_of, events, wait_condition
 
 MB = 1 << 20

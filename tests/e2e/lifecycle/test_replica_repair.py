@@ -10,8 +10,8 @@ from collections.abc import Iterator
 import pytest
 
 from bench.availability.faults import Nodes
-from dev.kubectl import Kubectl, wait
-from dev.product import Cluster
+from dev.clients.kubectl import Kubectl, wait
+from dev.clients.product import Cluster
 from matriarch.postgres.lsn import parse_lsn, segment_start
 from tests.e2e.inside import VOLUME, Inside, events, wait_condition
 

@@ -9,8 +9,8 @@ import asyncpg
 import pytest
 
 from bench.common.load import Load
-from dev.kubectl import Kubectl, wait
-from dev.product import Cluster, Database
+from dev.clients.kubectl import Kubectl, wait
+from dev.clients.product import Cluster, Database
 
 
 @pytest.fixture

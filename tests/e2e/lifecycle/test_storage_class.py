@@ -8,9 +8,9 @@ import urllib.request
 import pytest
 
 from bench.common.load import Load
+from dev.clients.kubectl import wait
+from dev.clients.product import Cluster
 from dev.kubebox import provisioner
-from dev.kubectl import wait
-from dev.product import Cluster
 from matriarch.postgres.monitoring import METRICS_PORT
 from tests.e2e.inside import VOLUME, Inside, events, wait_condition
 

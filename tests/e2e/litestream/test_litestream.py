@@ -7,12 +7,12 @@ from datetime import UTC, datetime, timedelta
 
 import pytest
 
-from dev import cluster as dev_cluster
-from dev import litestream
+from dev.clients.kubectl import Kubectl, Object, condition, holds, wait
+from dev.clients.product import Cluster
+from dev.clusters import cluster as dev_cluster
+from dev.clusters.install import CHART, RELEASE, Helm
+from dev.containers import litestream
 from dev.host import DevError
-from dev.install import CHART, RELEASE, Helm
-from dev.kubectl import Kubectl, Object, condition, holds, wait
-from dev.product import Cluster
 from tests.e2e.fixtures import Operator
 from tests.e2e.sqlite_cluster.application import NOTES, TIMEOUT, Application, bucket, create, run
 

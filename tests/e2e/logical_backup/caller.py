@@ -9,7 +9,7 @@ from typing import Any
 
 import aiohttp
 
-from dev.kubectl import wait
+from dev.clients.kubectl import wait
 
 BUCKET = "e2e-web"
 NAME = "matriarch-web"

@@ -14,11 +14,11 @@ from typing import Any
 import asyncpg
 import pytest
 
-from dev import cluster as dev_cluster
-from dev import s3
+from dev.clients.kubectl import Kubectl, Object, condition, holds, wait
+from dev.clients.product import Cluster, Database, one_shot, resource, s3_store
+from dev.clusters import cluster as dev_cluster
 from dev.codepal import data, schema
-from dev.kubectl import Kubectl, Object, condition, holds, wait
-from dev.product import Cluster, Database, one_shot, resource, s3_store
+from dev.servers import s3
 from tests.e2e.fixtures import Operator
 from tests.e2e.operations import application
 

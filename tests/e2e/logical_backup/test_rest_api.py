@@ -7,9 +7,9 @@ import uuid
 
 import pytest
 
-from dev import cluster as dev_cluster
-from dev.kubectl import Kubectl, wait
-from dev.product import Cluster, s3_store
+from dev.clients.kubectl import Kubectl, wait
+from dev.clients.product import Cluster, s3_store
+from dev.clusters import cluster as dev_cluster
 from tests.e2e.fixtures import Operator
 from tests.e2e.inside import VOLUME, Inside
 from tests.e2e.logical_backup.caller import BACKUPS, BUCKET, END, NAME, Caller

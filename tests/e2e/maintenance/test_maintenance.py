@@ -8,8 +8,8 @@ import sys
 import asyncpg
 import pytest
 
-from dev.kubectl import condition, wait
-from dev.product import Cluster, resource
+from dev.clients.kubectl import condition, wait
+from dev.clients.product import Cluster, resource
 from tests.e2e.operations import maintain, window
 
 pytestmark = [pytest.mark.timeout(600), pytest.mark.beside]

@@ -8,9 +8,9 @@ import pytest
 
 from bench.common.client import CLIENT_ERRORS
 from bench.common.load import Load
+from dev.clients.kubectl import KubectlError, condition, holds, wait
+from dev.clients.product import Cluster, one_shot, resource, s3_store
 from dev.codepal import data, schema
-from dev.kubectl import KubectlError, condition, holds, wait
-from dev.product import Cluster, one_shot, resource, s3_store
 from matriarch.decide.ha.lease_codec import from_manifest
 from tests.e2e.inside import VOLUME, Inside, wait_archived
 

@@ -7,9 +7,9 @@ from datetime import UTC, datetime
 
 import pytest
 
-from dev import images
-from dev.kubectl import condition, holds, wait
-from dev.product import Cluster, one_shot, resource
+from dev.clients.kubectl import condition, holds, wait
+from dev.clients.product import Cluster, one_shot, resource
+from dev.containers import images
 from tests.e2e.topology.members import TIMEOUT, ids, make_cluster, migrate, run
 from tests.topology.citus.bank import IMAGE_VARIABLE
 

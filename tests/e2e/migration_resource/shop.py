@@ -5,8 +5,8 @@ from __future__ import annotations
 import uuid
 from dataclasses import dataclass
 
-from dev.kubectl import Kubectl, condition, holds, wait
-from dev.product import Cluster, resource
+from dev.clients.kubectl import Kubectl, condition, holds, wait
+from dev.clients.product import Cluster, resource
 
 TIMEOUT = 420
 

@@ -4,9 +4,9 @@ import time
 
 import pytest
 
-from dev import images
-from dev.kubectl import condition, holds, wait
-from dev.product import Cluster, resource, s3_store
+from dev.clients.kubectl import condition, holds, wait
+from dev.clients.product import Cluster, resource, s3_store
+from dev.containers import images
 from tests.e2e.migration_resource.shop import TIMEOUT, Shop, steps
 from tests.e2e.operations import application
 

@@ -5,8 +5,8 @@ from __future__ import annotations
 import asyncpg
 import pytest
 
-from dev.kubectl import condition, holds, wait
-from dev.product import Cluster, cluster_manifest
+from dev.clients.kubectl import condition, holds, wait
+from dev.clients.product import Cluster, cluster_manifest
 from tests.e2e.multi_primary.writers import wait_for_writers, writer
 from tests.topology.pglogical.migration_history import HISTORY
 

@@ -12,9 +12,9 @@ import asyncpg
 import pytest
 import yaml
 
+from dev.clients.kubectl import Kubectl, condition, holds, wait
+from dev.clients.product import Cluster, cluster_manifest
 from dev.codepal.schema import migrations
-from dev.kubectl import Kubectl, condition, holds, wait
-from dev.product import Cluster, cluster_manifest
 from tests.e2e.inside import Inside
 from tests.e2e.multi_primary.writers import wait_for_writers, writer
 

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from dev.kubectl import holds, wait
-from dev.product import Cluster
+from dev.clients.kubectl import holds, wait
+from dev.clients.product import Cluster
 
 
 def writer(cluster: Cluster, name: str) -> Cluster:

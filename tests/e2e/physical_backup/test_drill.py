@@ -6,10 +6,10 @@ import uuid
 
 import pytest
 
-from dev import cluster as dev_cluster
-from dev.kubectl import Kubectl, Object, condition, wait
-from dev.product import Cluster, resource, s3_store
-from dev.s3 import S3Server
+from dev.clients.kubectl import Kubectl, Object, condition, wait
+from dev.clients.product import Cluster, resource, s3_store
+from dev.clusters import cluster as dev_cluster
+from dev.servers.s3 import S3Server
 from tests.e2e.fixtures import Operator
 from tests.e2e.inside import wait_archived, wait_condition
 from tests.e2e.operations import drill

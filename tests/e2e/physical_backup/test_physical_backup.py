@@ -10,10 +10,10 @@ import uuid
 
 import pytest
 
-from dev import cluster as dev_cluster
+from dev.clients.kubectl import Kubectl, condition, wait
+from dev.clients.product import Cluster, one_shot, resource, s3_store
+from dev.clusters import cluster as dev_cluster
 from dev.host import PROJECT
-from dev.kubectl import Kubectl, condition, wait
-from dev.product import Cluster, one_shot, resource, s3_store
 from tests.e2e.fixtures import Operator
 from tests.e2e.inside import condition_of, wait_condition
 

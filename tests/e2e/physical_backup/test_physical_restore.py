@@ -11,10 +11,10 @@ from datetime import UTC, datetime, timedelta
 
 import pytest
 
-from dev import cluster as dev_cluster
-from dev import s3
-from dev.kubectl import Kubectl, Object, condition, holds, wait
-from dev.product import Cluster, Database, one_shot, resource, s3_store
+from dev.clients.kubectl import Kubectl, Object, condition, holds, wait
+from dev.clients.product import Cluster, Database, one_shot, resource, s3_store
+from dev.clusters import cluster as dev_cluster
+from dev.servers import s3
 from tests.e2e.fixtures import Operator
 from tests.e2e.inside import VOLUME, Inside, wait_archived
 

@@ -10,10 +10,10 @@ import pytest
 
 from bench.availability.faults import FAULTS, Nodes
 from bench.availability.runs import Bench
-from dev.cluster import Ground
-from dev.kubectl import Kubectl, Object
-from dev.ownership import own_namespace
-from dev.product import Cluster, one_shot, resource, s3_store
+from dev.clients.kubectl import Kubectl, Object
+from dev.clients.product import Cluster, one_shot, resource, s3_store
+from dev.clusters.cluster import Ground
+from dev.clusters.ownership import own_namespace
 from tests.e2e.inside import wait_archived
 
 pytestmark = pytest.mark.timeout(600)  # The first test may build the image.

@@ -12,8 +12,8 @@ import pytest
 import yaml
 
 from dev.applications.prisma_shop import SHOP, PrismaShop
-from dev.kubectl import holds, wait
-from dev.product import Cluster, Database, s3_store
+from dev.clients.kubectl import holds, wait
+from dev.clients.product import Cluster, Database, s3_store
 from tests.e2e.migration_resource.shop import Shop, steps
 from tests.e2e.operations import application, maintain, window
 

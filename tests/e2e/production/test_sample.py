@@ -6,9 +6,9 @@ import os
 import pytest
 import yaml
 
+from dev.clients.kubectl import holds, wait
+from dev.clients.product import Cluster, Database
 from dev.host import PROJECT
-from dev.kubectl import holds, wait
-from dev.product import Cluster, Database
 from matriarch.common.units import quantity
 from tests.e2e.operations import another, drill, maintain, window
 

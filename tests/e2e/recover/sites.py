@@ -9,8 +9,8 @@ import sys
 from dataclasses import dataclass
 from pathlib import Path
 
-from dev.kubectl import Object
-from dev.product import Cluster
+from dev.clients.kubectl import Object
+from dev.clients.product import Cluster
 
 
 @dataclass(frozen=True)

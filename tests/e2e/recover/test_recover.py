@@ -19,9 +19,9 @@ import asyncpg
 import pytest
 
 from bench.common.processes import pod_processes
-from dev import cluster as dev_cluster
-from dev.kubectl import Kubectl, KubectlError, Object, holds, wait
-from dev.product import Cluster, Database, one_shot, resource, s3_store
+from dev.clients.kubectl import Kubectl, KubectlError, Object, holds, wait
+from dev.clients.product import Cluster, Database, one_shot, resource, s3_store
+from dev.clusters import cluster as dev_cluster
 from tests.e2e.fixtures import Operator
 from tests.e2e.inside import Inside, condition_of, wait_condition
 from tests.e2e.sqlite_cluster.application import NOTES, Application, create

@@ -12,8 +12,8 @@ import pytest
 import yaml
 
 from bench.common.load import Load
-from dev.kubectl import Kubectl, Object, wait
-from dev.product import Cluster
+from dev.clients.kubectl import Kubectl, Object, wait
+from dev.clients.product import Cluster
 from tests.e2e.fixtures import Operator
 from tests.e2e.inside import Inside, condition_of
 from tests.e2e.recover.sites import Sites

@@ -10,11 +10,11 @@ import pytest
 import yaml
 
 from bench.common.load import Load
-from dev import cluster, install
-from dev.dump import dump
+from dev.clients.dump import dump
+from dev.clients.kubectl import Kubectl, Object, wait
+from dev.clients.product import Cluster, cluster_manifest
+from dev.clusters import cluster, install
 from dev.host import PROJECT
-from dev.kubectl import Kubectl, Object, wait
-from dev.product import Cluster, cluster_manifest
 from tests.e2e.inside import Inside, condition_of
 from tests.e2e.recover.sites import Sites
 

@@ -12,12 +12,13 @@ from pathlib import Path
 
 import pytest
 
-from dev import programs, registry
-from dev.cluster import Nodes
+from dev.clients.kubectl import Kubectl
+from dev.clusters.cluster import Nodes
+from dev.clusters.install import NAMESPACE
 from dev.host import PROJECT, run
-from dev.install import NAMESPACE
 from dev.kubebox.processes import Processes
-from dev.kubectl import Kubectl
+from dev.servers import registry
+from dev.toolchain import programs
 from tests.install.local_registry import local_registry
 
 
@@ -26,7 +27,16 @@ def release(nodes: Nodes, tmp_path: Path) -> Iterator[str]:
     """Publish a release, with its files in `tmp_path`/dist, and yield its registry."""
     with local_registry(tmp_path / "registry") as port:
         name = f"localhost:{port}/matriarch"
-        command = (sys.executable, "-m", "dev.release", "--registry", name, "--out", tmp_path / "dist", "--without-18")
+        command = (
+            sys.executable,
+            "-m",
+            "dev.publishing.release",
+            "--registry",
+            name,
+            "--out",
+            tmp_path / "dist",
+            "--without-18",
+        )
         run(*command, cwd=PROJECT, env=os.environ | {"PYTHONPATH": "operator:.", "MATRIARCH_GZIP_LEVEL": "0"})
         registry.connect(nodes.cluster, tmp_path / "registry", port)
         registry.remove_preloaded_images(nodes.cluster)

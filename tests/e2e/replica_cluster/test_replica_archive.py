@@ -6,9 +6,9 @@ import uuid
 
 import pytest
 
-from dev import cluster as dev_cluster
-from dev.kubectl import Kubectl, Object, wait
-from dev.product import Cluster, one_shot, resource, s3_store
+from dev.clients.kubectl import Kubectl, Object, wait
+from dev.clients.product import Cluster, one_shot, resource, s3_store
+from dev.clusters import cluster as dev_cluster
 from tests.e2e.fixtures import Operator
 from tests.e2e.inside import Inside, wait_archived, wait_condition
 

@@ -8,8 +8,8 @@ from typing import Any
 import pytest
 
 from bench.common.load import Load
-from dev.kubectl import Kubectl, KubectlError, wait
-from dev.product import Cluster
+from dev.clients.kubectl import Kubectl, KubectlError, wait
+from dev.clients.product import Cluster
 from tests.e2e.fixtures import Operator
 from tests.e2e.inside import Inside, condition_of, wait_condition
 

@@ -12,8 +12,8 @@ import pytest
 from bench.availability.faults import FAULTS, Nodes
 from bench.availability.runs import Bench
 from bench.common.load import Load
-from dev.kubectl import Kubectl, wait
-from dev.product import Cluster
+from dev.clients.kubectl import Kubectl, wait
+from dev.clients.product import Cluster
 from tests.e2e.inside import condition_of, wait_condition
 
 pytestmark = pytest.mark.timeout(900)

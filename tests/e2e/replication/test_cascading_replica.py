@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from dev.kubectl import Kubectl, wait
-from dev.product import Cluster
+from dev.clients.kubectl import Kubectl, wait
+from dev.clients.product import Cluster
 from tests.e2e.inside import Inside
 
 pytestmark = [pytest.mark.timeout(600), pytest.mark.beside]

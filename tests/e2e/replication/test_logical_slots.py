@@ -11,9 +11,9 @@ import pytest
 
 from bench.availability.faults import FAULTS, Victim, struck
 from bench.common.load import Load
-from dev import rootfs
-from dev.kubectl import Kubectl, wait
-from dev.product import Cluster
+from dev.clients.kubectl import Kubectl, wait
+from dev.clients.product import Cluster
+from dev.containers import rootfs
 from tests.e2e.inside import Inside
 
 pytestmark = [pytest.mark.timeout(600), pytest.mark.beside]

@@ -19,8 +19,8 @@ from bench.availability.faults import FAULTS, Nodes, Victim, pooler_node
 from bench.availability.placement import place_operator, place_primary
 from bench.common.load import Load
 from bench.common.processes import pod_processes
-from dev.kubectl import Object, condition, holds, wait
-from dev.product import Cluster, Database
+from dev.clients.kubectl import Object, condition, holds, wait
+from dev.clients.product import Cluster, Database
 from tests.e2e.operations import another
 
 pytestmark = pytest.mark.timeout(400)

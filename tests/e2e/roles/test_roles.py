@@ -7,8 +7,8 @@ from concurrent.futures import ThreadPoolExecutor
 import asyncpg
 import pytest
 
-from dev.kubectl import holds, wait
-from dev.product import Cluster, Database, one_shot, resource, s3_store
+from dev.clients.kubectl import holds, wait
+from dev.clients.product import Cluster, Database, one_shot, resource, s3_store
 from matriarch.api.role import ROTATE
 
 pytestmark = pytest.mark.timeout(600, func_only=True)

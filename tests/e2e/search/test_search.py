@@ -8,9 +8,9 @@ from contextlib import suppress
 import asyncpg
 import pytest
 
-from dev import opensearch
-from dev.kubectl import holds, wait
-from dev.product import Cluster, Database, resource
+from dev.clients.kubectl import holds, wait
+from dev.clients.product import Cluster, Database, resource
+from dev.servers import opensearch
 
 pytestmark = pytest.mark.timeout(600, func_only=True)
 

@@ -9,10 +9,10 @@ import asyncpg
 import pytest
 import yaml
 
+from dev.clients.kubectl import holds, wait
+from dev.clients.product import Cluster, Database
 from dev.codepal import schema as codepal
 from dev.host import PROJECT
-from dev.kubectl import holds, wait
-from dev.product import Cluster, Database
 
 TIMEOUT = 180
 PROJECTS = 24

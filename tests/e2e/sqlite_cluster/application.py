@@ -13,10 +13,10 @@ from typing import Any
 import pytest
 import yaml
 
-from dev import cluster as dev_cluster
+from dev.clients.kubectl import Kubectl, Object, holds, wait
+from dev.clients.product import Cluster, one_shot, resource, s3_store
+from dev.clusters import cluster as dev_cluster
 from dev.host import PROJECT
-from dev.kubectl import Kubectl, Object, holds, wait
-from dev.product import Cluster, one_shot, resource, s3_store
 
 BUCKET = "e2e-sqlite"
 TIMEOUT = 300.0

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from dev.kubectl import Kubectl, Object, condition, holds, wait
-from dev.product import Cluster, resource
+from dev.clients.kubectl import Kubectl, Object, condition, holds, wait
+from dev.clients.product import Cluster, resource
 from tests.e2e.fixtures import Operator
 from tests.e2e.logical_backup.caller import BACKUPS, NAME, Caller
 from tests.e2e.operations import drill

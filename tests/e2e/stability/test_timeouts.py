@@ -9,9 +9,9 @@ import pytest
 from bench.history.hang import hang
 from bench.history.scene import postmaster, send
 from bench.stability.trial import Case, run_trial
+from dev.clients.kubectl import wait
+from dev.clients.product import Cluster
 from dev.kubebox.slow_api import responses_delayed
-from dev.kubectl import wait
-from dev.product import Cluster
 from matriarch.decide.ha.failover_cause import describe_cause
 from tests.e2e.inside import wait_condition
 

@@ -10,10 +10,10 @@ from typing import Any
 import pytest
 
 from dev.applications.wagtail import Wagtail
+from dev.clients.kubectl import Kubectl, Object, wait
+from dev.clients.product import Cluster
 from dev.demo import tunnels
 from dev.demo.load import Load
-from dev.kubectl import Kubectl, Object, wait
-from dev.product import Cluster
 from tests.e2e.sqlite_cluster.application import NOTES, bucket, create, matriarch, run
 
 __all__ = ["bucket"]

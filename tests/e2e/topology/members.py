@@ -6,8 +6,8 @@ import uuid
 
 import pytest
 
-from dev.kubectl import holds, wait
-from dev.product import Cluster, one_shot, resource, s3_store
+from dev.clients.kubectl import holds, wait
+from dev.clients.product import Cluster, one_shot, resource, s3_store
 
 BUCKET = "e2e-members"
 TIMEOUT = 300

@@ -4,8 +4,8 @@ import threading
 
 import pytest
 
-from dev.kubectl import condition, wait
-from dev.product import Cluster, resource
+from dev.clients.kubectl import condition, wait
+from dev.clients.product import Cluster, resource
 from tests.e2e.topology.members import TIMEOUT, ids, make_cluster, migrate, run
 
 __all__ = ["make_cluster"]

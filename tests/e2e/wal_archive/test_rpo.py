@@ -9,9 +9,9 @@ import uuid
 
 import pytest
 
-from dev.cluster import Ground
-from dev.kubectl import Kubectl
-from dev.product import Cluster, one_shot, resource, s3_store
+from dev.clients.kubectl import Kubectl
+from dev.clients.product import Cluster, one_shot, resource, s3_store
+from dev.clusters.cluster import Ground
 from tests.e2e.fixtures import Operator
 from tests.e2e.inside import wait_archived
 

@@ -8,9 +8,9 @@ from pathlib import Path
 import pytest
 
 from bench.common.load import Load
-from dev import cluster as dev_cluster
-from dev.kubectl import Kubectl, wait
-from dev.product import Cluster, s3_store
+from dev.clients.kubectl import Kubectl, wait
+from dev.clients.product import Cluster, s3_store
+from dev.clusters import cluster as dev_cluster
 from tests.e2e.fixtures import Operator
 from tests.e2e.inside import condition_of, wait_condition
 

@@ -8,8 +8,8 @@ import uuid
 
 import pytest
 
-from dev.kubectl import condition, holds, wait
-from dev.product import Cluster, resource, s3_store
+from dev.clients.kubectl import condition, holds, wait
+from dev.clients.product import Cluster, resource, s3_store
 
 pytestmark = pytest.mark.timeout(850)
 

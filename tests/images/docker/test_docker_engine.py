@@ -19,11 +19,13 @@ from pathlib import Path
 
 import pytest
 
-from dev import base, debian, hostconfig, images, start_check
+from dev.containers import base, images, start_check
 from dev.host import DevError, run, succeeds
 from dev.kubebox import nodeimages
 from dev.kubebox.processes import Processes
-from dev.privileges import need_privileges
+from dev.machine import hostconfig
+from dev.machine.privileges import need_privileges
+from dev.toolchain import debian
 from matriarch import __version__
 from tests.images.https import serving
 

@@ -12,8 +12,8 @@ import shutil
 from email.utils import formatdate
 from pathlib import Path
 
-from dev import debian
 from dev.host import run
+from dev.toolchain import debian
 
 CURRENT = "trixie-pgdg"
 ARCHIVE = "trixie-pgdg-archive"

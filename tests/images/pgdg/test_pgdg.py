@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from dev import images, rootfs, start_check
+from dev.containers import images, rootfs, start_check
 from dev.host import PROJECT, DevError, run, succeeds
 from tests.images.https import serving
 from tests.images.pgdg import repository

@@ -6,10 +6,11 @@ import json
 from collections.abc import Callable
 from pathlib import Path
 
-from dev import prisma, programs
 from dev.applications.packages import npm_packages
 from dev.applications.urls import sqlite_file, with_host
 from dev.host import run
+from dev.migration_tools import prisma
+from dev.toolchain import programs
 from tests.migrations.project import Project
 
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
-from dev import catalogue as generator
+from dev.generate import catalogue as generator
 from matriarch.postgres.config import catalogue_17
 from matriarch.postgres.config.catalogue import Parameter, catalogue
 from matriarch.postgres.config.parameters import validate
@@ -16,7 +16,7 @@ from matriarch.postgres.config.reserved_parameters import OWNED
 from tests.postgres.pgbox import POSTGRES_VERSION
 
 if TYPE_CHECKING:
-    from dev.rootfs import Rootfs
+    from dev.containers.rootfs import Rootfs
 
 SCRIPT = f"""
 set -eu

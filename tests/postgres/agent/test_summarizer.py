@@ -14,7 +14,7 @@ from typing import Any
 import aiohttp
 import pytest
 
-from dev.ports import free_port
+from dev.machine.ports import free_port
 from matriarch.agent import api
 from matriarch.agent.config import Environment
 from matriarch.agent.election.leases import Leases

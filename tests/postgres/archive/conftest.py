@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from dev.rootfs import Rootfs
-from dev.s3 import S3Server
+from dev.containers.rootfs import Rootfs
+from dev.servers.s3 import S3Server
 from matriarch.repository.spec import LocalStore, StoreSpec
 from tests.postgres.archive.archivebed import CLIENT
 from tests.postgres.backup.bed import s3_spec

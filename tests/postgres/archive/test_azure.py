@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from dev.azurite import AzuriteServer
+from dev.servers.azurite import AzuriteServer
 from matriarch.repository.spec import StoreSpec
 from tests.postgres.archive.test_archive_and_recover import (
     test_a_backlog_is_archived_and_replays_to_the_last_commit,

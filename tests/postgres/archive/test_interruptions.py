@@ -11,8 +11,8 @@ from pathlib import Path
 
 import pytest
 
-from dev import s3 as s3_server
-from dev.s3 import S3Server
+from dev.servers import s3 as s3_server
+from dev.servers.s3 import S3Server
 from matriarch.backup.postgresql.wal_archive.names import parse
 from matriarch.repository.spec import StoreSpec
 from tests.postgres.archive.archivebed import Archiver, archiving, done, load, ready, wait

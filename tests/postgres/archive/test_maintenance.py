@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from dev.s3 import S3Server
+from dev.servers.s3 import S3Server
 from matriarch.backup.postgresql.wal_archive import maintenance
 from matriarch.backup.postgresql.wal_archive.listing import read_listing
 from matriarch.backup.postgresql.wal_archive.restorable import restorable

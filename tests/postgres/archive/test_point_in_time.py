@@ -15,8 +15,8 @@ from typing import Any
 
 import pytest
 
-from dev import azurite
-from dev.gcs import GcsServer
+from dev.servers import azurite
+from dev.servers.gcs import GcsServer
 from matriarch.cli.settings.store_url import parse_store
 from matriarch.cli.standalone.backups.physical import wal_socket
 from tests.postgres.archive.archivebed import CLIENT, KEY, Archiver, archiving, ready, wait

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from dev.s3 import S3Server
+from dev.servers.s3 import S3Server
 from matriarch.backup.postgresql.wal_archive.keyring import Keyring
 from matriarch.backup.postgresql.wal_archive.names import WalName
 from matriarch.backup.postgresql.wal_archive.wal_repository import WalRepository

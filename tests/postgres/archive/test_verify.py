@@ -14,7 +14,7 @@ from pathlib import Path
 import pytest
 from typer.testing import CliRunner, Result
 
-from dev.s3 import S3Server
+from dev.servers.s3 import S3Server
 from matriarch.backup.postgresql.dump import large_tables
 from matriarch.backup.postgresql.wal_archive import key_rotation
 from matriarch.cli.main import app

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from dev.azurite import ACCOUNT, AzuriteServer
+from dev.servers.azurite import ACCOUNT, AzuriteServer
 from matriarch.repository.spec import AzureStore
 from matriarch.repository.stores.azure_blob import AzureBlob
 from matriarch.repository.stores.azure_credentials import CREDENTIAL_FILE

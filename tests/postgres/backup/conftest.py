@@ -9,10 +9,10 @@ from pathlib import Path
 
 import pytest
 
-from dev import azurite
-from dev import gcs as gcs_server
-from dev import s3 as s3_server
-from dev.rootfs import Rootfs
+from dev.containers.rootfs import Rootfs
+from dev.servers import azurite
+from dev.servers import gcs as gcs_server
+from dev.servers import s3 as s3_server
 from matriarch.backup.postgresql.dump import large_tables
 from matriarch.postgres.sql import quote
 from matriarch.repository.stores.local import LocalDirectory

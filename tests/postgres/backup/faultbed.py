@@ -11,7 +11,7 @@ from unittest.mock import patch
 
 import pytest
 
-from dev.s3 import S3Server
+from dev.servers.s3 import S3Server
 from matriarch.common.cancellation import StopFlag
 from matriarch.repository.stores import s3 as s3_module
 from matriarch.repository.stores.s3 import S3

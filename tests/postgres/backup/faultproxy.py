@@ -19,9 +19,9 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
 
-from dev.azurite import AzuriteServer
-from dev.gcs import GcsServer
-from dev.s3 import S3Server
+from dev.servers.azurite import AzuriteServer
+from dev.servers.gcs import GcsServer
+from dev.servers.s3 import S3Server
 
 HELD = 30.0  # seconds that a stalled answer is held at most: longer than any client of a test waits
 

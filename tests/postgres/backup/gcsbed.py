@@ -23,8 +23,8 @@ from cryptography.exceptions import InvalidSignature
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import padding, rsa
 
-from dev.gcs import GcsServer
-from dev.s3 import S3Server
+from dev.servers.gcs import GcsServer
+from dev.servers.s3 import S3Server
 from matriarch.repository.spec import GcsStore
 from matriarch.repository.stores.gcs import Gcs
 from tests.postgres.backup.faultproxy import FaultProxy

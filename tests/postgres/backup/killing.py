@@ -29,10 +29,10 @@ from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime
 from pathlib import Path
 
-from dev import rootfs
-from dev import s3 as s3_server
+from dev.containers import rootfs
 from dev.host import PROJECT
-from dev.s3 import S3Server
+from dev.servers import s3 as s3_server
+from dev.servers.s3 import S3Server
 from matriarch.backup.postgresql.load import loader
 from matriarch.backup.postgresql.recovery import unpacking
 from matriarch.backup.postgresql.wal_archive.names import parse

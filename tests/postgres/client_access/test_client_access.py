@@ -15,9 +15,9 @@ from matriarch.common import pki
 from matriarch.common.errors import Unavailable
 from matriarch.postgres.config.client_rules import normalize_rules
 from matriarch.postgres.config.locale import ClusterLocale
-from tests.own_certificates import company_ca, issue
 from tests.postgres.pgbox import Box, Member, eventually, streaming
 from tests.postgres.pgpooler import Pooler, pair, pooler, service
+from tests.support.own_certificates import company_ca, issue
 from tests.unit.postgres.config.samples import GOOD
 
 __all__ = ["pair", "pooler", "service"]

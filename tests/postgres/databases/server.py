@@ -15,8 +15,8 @@ from matriarch.controller.database.spec import desired_database
 from matriarch.decide.database.desired import spec_problems
 from matriarch.decide.database.report import Outcome, overall_verdict
 from matriarch.sql.sessions import SETTINGS
-from tests.api_manifests import manifest
 from tests.postgres.backup.bed import Postgres, in_loop
+from tests.specs.api_manifests import manifest
 
 CLUSTER = DatabaseCluster.model_validate(manifest("DatabaseCluster"))
 ROLES = (

@@ -6,8 +6,8 @@ from matriarch.api.role import DatabaseRole
 from matriarch.controller.role.server import Outcome, apply_roles
 from matriarch.controller.role.spec import Cluster, desired_role
 from matriarch.decide.role.facts import Credentials
-from tests.api_manifests import manifest
 from tests.postgres.backup.bed import in_loop
+from tests.specs.api_manifests import manifest
 
 TABLE = "CREATE TABLE notes (id int PRIMARY KEY, tenant text); INSERT INTO notes VALUES (1, 'ann'), (2, 'bob')"
 AS_ANN = "SET app.tenant = 'ann'"

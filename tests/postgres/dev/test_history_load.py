@@ -16,7 +16,7 @@ import pytest
 from bench.history.checks import Final, check
 from bench.history.load import Load, final
 from bench.history.ops import Op
-from dev.product import Database
+from dev.clients.product import Database
 from matriarch.postgres.standby_names import render_names
 from tests.postgres.pgbox import Box, Member
 

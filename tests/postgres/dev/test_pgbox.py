@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from dev.rootfs import Rootfs
+from dev.containers.rootfs import Rootfs
 from tests.postgres.pgbox import make_box
 
 

@@ -8,13 +8,13 @@ from typing import TYPE_CHECKING
 import pytest
 from botocore.exceptions import BotoCoreError, ClientError
 
-from dev import s3
+from dev.servers import s3
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
     from pathlib import Path
 
-    from dev.s3 import S3Server
+    from dev.servers.s3 import S3Server
 
 BUCKET = "backups"
 # Servers are killed and frozen under boto3's clients here; a connection that dies in use may be closed by the garbage

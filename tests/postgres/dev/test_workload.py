@@ -19,8 +19,8 @@ import pytest
 from bench.common.client import TABLE, Run
 from bench.common.write_gaps import figures, parse
 from dev.codepal import data, schema
+from dev.containers.rootfs import Rootfs, inner_pid
 from dev.host import PROJECT
-from dev.rootfs import Rootfs, inner_pid
 
 HBA = "host all all 127.0.0.1/32 trust\nlocal all all trust\n"
 

@@ -7,7 +7,7 @@ import time
 from pathlib import Path
 from typing import Any
 
-from dev.s3 import S3Server
+from dev.servers.s3 import S3Server
 from matriarch.jobs.drill_spec import DrillTask
 from matriarch.jobs.result import Result
 from matriarch.jobs.runner import Job

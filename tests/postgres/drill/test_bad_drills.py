@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from dev.s3 import S3Server
+from dev.servers.s3 import S3Server
 from matriarch.backup.postgresql.drill import checks
 from matriarch.backup.postgresql.drill.server import TemporaryServer
 from matriarch.backup.postgresql.load.request import RestoreRequest

@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from dev.s3 import S3Server
+from dev.servers.s3 import S3Server
 from matriarch.common.errors import Refused
 from matriarch.common.reasons import Reason
 from matriarch.jobs.drill_spec import DrillQuery

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from dev import rootfs
+from dev.containers import rootfs
 from matriarch.postgres.minimum_versions import MINIMUM_MINORS
 from matriarch.postgres.version import parse_version
 from tests.postgres.major_upgrade.volume import NEW, VOLUME, Volume

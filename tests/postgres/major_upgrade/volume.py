@@ -6,7 +6,7 @@ import subprocess
 from dataclasses import dataclass
 from pathlib import Path
 
-from dev import rootfs
+from dev.containers import rootfs
 from matriarch.jobs.result import Result
 from matriarch.jobs.spec import JobSpec
 from matriarch.jobs.upgrade_spec import UpgradeTask

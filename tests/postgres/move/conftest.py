@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from dev.rootfs import Rootfs
+from dev.containers.rootfs import Rootfs
 from tests.postgres.backup.bed import Postgres, install_tools
 from tests.postgres.move.databases import Databases
 

@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from dev import conda_environment
+from dev.toolchain import conda_environment
 from tests.postgres.backup.bed import install_tools
 from tests.postgres.debian_server import server_rootfs
 from tests.postgres.online_import.servers import LEDGER, PASSWORD, Database, LocalServer, Pair

@@ -20,7 +20,7 @@ from typing import Any
 import asyncpg
 import pytest
 
-from dev.ports import free_port
+from dev.machine.ports import free_port
 from matriarch.common.errors import Refused, Unavailable
 from matriarch.online_import.engine import Importer
 from matriarch.online_import.model import Options, Router

@@ -13,8 +13,8 @@ from pathlib import Path
 
 import pytest
 
-from dev import catalogue as generator
-from dev import images, rootfs, start_check
+from dev.containers import images, rootfs, start_check
+from dev.generate import catalogue as generator
 from dev.host import PROJECT
 from matriarch.backup.postgresql.dump import large_tables
 from matriarch.common.errors import Refused

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from dev.host import PROJECT
-from dev.s3 import S3Server
+from dev.servers.s3 import S3Server
 from matriarch.agent.config import ArchiveSettings, ReplicaConfig
 from matriarch.agent.replica_cluster import source_archive
 from matriarch.agent.volume import archiving

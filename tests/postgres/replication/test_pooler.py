@@ -12,7 +12,7 @@ from types import SimpleNamespace
 import asyncpg
 import pytest
 
-from dev.rootfs import Rootfs
+from dev.containers.rootfs import Rootfs
 from matriarch.agent.primary import poolers
 from matriarch.agent.tls import Tls
 from matriarch.common.errors import Refused, Unavailable

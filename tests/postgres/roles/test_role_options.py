@@ -12,10 +12,10 @@ from matriarch.api.role import DatabaseRole
 from matriarch.controller.role.server import Outcome, apply_roles
 from matriarch.controller.role.spec import Cluster, desired_role, spec_problem
 from matriarch.decide.role.facts import Credentials
-from tests.api_manifests import manifest
 from tests.postgres.backup.bed import Postgres, in_loop
 from tests.postgres.backup.conftest import short_folder, tools
 from tests.postgres.databases.server import Managed
+from tests.specs.api_manifests import manifest
 
 __all__ = ["short_folder", "tools"]
 

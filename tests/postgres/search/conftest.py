@@ -2,7 +2,7 @@
 
 import pytest
 
-from dev import opensearch
+from dev.servers import opensearch
 from tests.postgres.search.pipeline import Pipeline
 
 

@@ -17,8 +17,8 @@ from typing import Any
 
 import asyncpg
 
-from dev.opensearch import OpenSearch
-from dev.ports import free_port
+from dev.machine.ports import free_port
+from dev.servers.opensearch import OpenSearch
 from matriarch.common.documents import from_document, to_document
 from matriarch.search import publication
 from matriarch.search.config import Config, Report, Source

@@ -10,7 +10,7 @@ import asyncpg
 import pytest
 from aiohttp import web
 
-from dev.ports import free_port
+from dev.machine.ports import free_port
 from matriarch.search import publication
 from matriarch.sql import replication
 from tests.postgres.pgbox import eventually

@@ -11,7 +11,7 @@ from datetime import UTC, datetime
 
 import pytest
 
-from dev import rootfs
+from dev.containers import rootfs
 from matriarch.backup.postgresql.recovery import restore
 from matriarch.common.errors import Refused
 from matriarch.undo import run

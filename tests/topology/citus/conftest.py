@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 import pytest_asyncio
 
-from dev import rootfs
+from dev.containers import rootfs
 from tests.topology.citus.bank import citus_image
 from tests.topology.citus.cluster import CitusServers
 from tests.topology.servers import Servers

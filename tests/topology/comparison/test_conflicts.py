@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 import pytest_asyncio
 
-from dev.rootfs import Rootfs
+from dev.containers.rootfs import Rootfs
 from matriarch.jobs.comparison_spec import Comparison
 from matriarch.jobs.result import Result
 from matriarch.jobs.topology_spec import Table

@@ -16,8 +16,8 @@ from matriarch.api.cluster.spec import DatabaseCluster
 from matriarch.api.model import Model, Resource, refusals
 from matriarch.common.units import quantity
 from matriarch.postgres.config.reserved_parameters import IN_FORCE, OWNED, refusal
-from tests.api_cases import BAD, GOOD
-from tests.api_manifests import Bad, manifest
+from tests.specs.api_cases import BAD, GOOD
+from tests.specs.api_manifests import Bad, manifest
 
 MODELS: dict[str, type[Resource]] = {m.__name__: m for m in KINDS}
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import subprocess
 import sys
 
-from tests.without_linux import start_up_code
+from tests.support.without_linux import start_up_code
 
 
 def without_linux(code: str) -> str:

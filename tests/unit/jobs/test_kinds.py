@@ -22,7 +22,7 @@ from matriarch.jobs.result import Result
 from matriarch.jobs.runner import Job
 from matriarch.jobs.spec import BackupTask, Exit, JobSpec, RecoveryTarget, Task, VerifyTask
 from matriarch.resources.jobs.job import job
-from tests.refused_customization import required_nodes
+from tests.specs.refused_customization import required_nodes
 from tests.unit.support.backups_namespace import Namespace, cluster
 from tests.unit.support.sample_jobs import SPEC
 

@@ -10,7 +10,7 @@ import yaml
 
 from dev.generate.files import KINDS
 from dev.host import PROJECT
-from tests.condition_rows import ROWS, Row, condition
+from tests.support.condition_rows import ROWS, Row, condition
 
 lupa = pytest.importorskip("lupa", reason="lupa has no wheel for Python 3.15")
 

@@ -11,7 +11,7 @@ import grimp
 import pytest
 
 import matriarch
-from tests.without_linux import linux_only_names
+from tests.support.without_linux import linux_only_names
 
 # These exist on macOS too, but differ there: sendfile needs a socket, and forking without exec is unsafe.
 DIFFERENT = {"os.sendfile", "os.fork", "fcntl.ioctl", "concurrent.futures.ProcessPoolExecutor"}

@@ -11,7 +11,7 @@ import pytest
 import yaml
 
 from dev.host import PROJECT
-from dev.release import pin_manifests
+from dev.publishing.release import pin_manifests
 from matriarch import __version__
 
 VERSION_MENTION = re.compile(

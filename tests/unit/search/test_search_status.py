@@ -6,7 +6,7 @@ from matriarch.controller.search.status import Observed, next_status
 from matriarch.decide.verdict import Readiness, Verdict
 from matriarch.search.config import Report
 from matriarch.sql.replication import LogicalSlot
-from tests.api_manifests import manifest
+from tests.specs.api_manifests import manifest
 
 SLOT = LogicalSlot(
     active_pid=1, is_lost=False, is_local=True, is_ready=True, lag_bytes=100, retained_bytes=(5 << 20) + 7

@@ -18,9 +18,9 @@ from urllib.parse import parse_qs, quote
 
 import pytest
 
-from dev import azurite
-from dev.azurite import AzuriteServer
-from dev.ports import free_port
+from dev.machine.ports import free_port
+from dev.servers import azurite
+from dev.servers.azurite import AzuriteServer
 from matriarch.common.cancellation import StopFlag
 from matriarch.common.errors import Corrupt, MatriarchError, Refused, Unavailable
 from matriarch.repository.spec import AzureStore

@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from dev.azurite import AzuriteServer
+from dev.servers.azurite import AzuriteServer
 from matriarch.common.errors import Refused, Unavailable
 from matriarch.repository.stores import azure_blob, azure_client
 from matriarch.repository.stores.azure_blob import AzureBlob

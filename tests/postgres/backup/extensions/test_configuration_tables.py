@@ -6,7 +6,7 @@ from collections.abc import Callable
 
 import pytest
 
-from dev.rootfs import Rootfs
+from dev.containers.rootfs import Rootfs
 from matriarch.backup.postgresql.load.request import RestoreRequest
 from matriarch.backup.postgresql.load.restore import restore
 from matriarch.jobs.spec import RestoreTask

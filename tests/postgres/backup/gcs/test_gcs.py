@@ -14,8 +14,8 @@ from pathlib import Path
 
 import pytest
 
-from dev import gcs as gcs_server
-from dev.gcs import GcsServer
+from dev.servers import gcs as gcs_server
+from dev.servers.gcs import GcsServer
 from matriarch.common.cancellation import StopFlag
 from matriarch.common.errors import Corrupt, MatriarchError, Refused, Unavailable
 from matriarch.repository.spec import GcsStore

@@ -12,7 +12,7 @@ from typing import Any
 
 import pytest
 
-from dev.gcs import GcsServer
+from dev.servers.gcs import GcsServer
 from matriarch.common.errors import Refused, Unavailable
 from matriarch.repository.stores import gcs as gcs_module
 from matriarch.repository.stores import gcs as stores_gcs

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from dev.s3 import S3Server
+from dev.servers.s3 import S3Server
 from matriarch.backup.postgresql.load import loader
 from matriarch.backup.postgresql.wal_archive.key_rotation import rotate
 from matriarch.common.cancellation import StopFlag

@@ -17,8 +17,8 @@ from typing import Any
 
 import pytest
 
-from dev import s3 as s3_server
-from dev.s3 import S3Server
+from dev.servers import s3 as s3_server
+from dev.servers.s3 import S3Server
 from matriarch.backup.postgresql.dump import backup as engine
 from matriarch.backup.postgresql.load import loader
 from matriarch.common.cancellation import StopFlag

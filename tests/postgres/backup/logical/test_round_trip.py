@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from dev.s3 import S3Server
+from dev.servers.s3 import S3Server
 from matriarch.backup.postgresql.logical.sql_statements import Statements
 from matriarch.repository import expire
 from matriarch.repository.spec import Retention

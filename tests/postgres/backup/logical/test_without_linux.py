@@ -15,7 +15,7 @@ import pytest
 
 from tests.insights.health.cli import ENVIRONMENT, matriarch
 from tests.postgres.backup.bed import Postgres
-from tests.without_linux import start_up_code
+from tests.support.without_linux import start_up_code
 
 pytestmark = pytest.mark.timeout(600)
 

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from dev.s3 import S3Server
+from dev.servers.s3 import S3Server
 from matriarch.backup.postgresql.basebackup import wal_summaries
 from matriarch.backup.postgresql.recovery import unpacking
 from matriarch.backup.postgresql.wal_archive import expire as wal_expire

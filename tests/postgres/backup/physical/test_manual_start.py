@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from dev.rootfs import Rootfs
+from dev.containers.rootfs import Rootfs
 from matriarch.agent.postgres import processes
 from matriarch.backup.postgresql.basebackup import backup
 from matriarch.backup.postgresql.basebackup.request import PhysicalBackupRequest

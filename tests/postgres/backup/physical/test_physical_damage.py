@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from dev.s3 import S3Server
+from dev.servers.s3 import S3Server
 from matriarch.backup.postgresql.basebackup import pack_plan
 from matriarch.backup.postgresql.recovery import restore, unpacking
 from matriarch.common.cancellation import StopFlag

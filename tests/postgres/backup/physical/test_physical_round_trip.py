@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from dev.s3 import S3Server
+from dev.servers.s3 import S3Server
 from matriarch.backup.postgresql.recovery import unpacking
 from matriarch.common.cancellation import StopFlag
 from matriarch.common.progress import ProgressTracker

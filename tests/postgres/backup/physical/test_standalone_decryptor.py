@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from dev.s3 import S3Server
+from dev.servers.s3 import S3Server
 from matriarch.repository.crypto.keys import PrivateKey
 from matriarch.repository.spec import StoreSpec
 from tests.postgres.archive.archivebed import Archiver, archiving, done, wait

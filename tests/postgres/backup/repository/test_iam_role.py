@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from dev.s3 import S3Server
+from dev.servers.s3 import S3Server
 from matriarch.common.errors import Refused
 from matriarch.repository.spec import S3Store
 from matriarch.repository.stores.s3 import S3

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from dev.s3 import S3Server
+from dev.servers.s3 import S3Server
 from tests.postgres.backup import killing
 
 

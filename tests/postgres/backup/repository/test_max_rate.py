@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pytest
 
-from dev.s3 import S3Server
+from dev.servers.s3 import S3Server
 from matriarch.backup.postgresql.dump import copy_reader
 from matriarch.common.cancellation import StopFlag
 from matriarch.common.progress import ProgressTracker

@@ -12,7 +12,7 @@ from typing import Any
 
 import pytest
 
-from dev.s3 import S3Server
+from dev.servers.s3 import S3Server
 from matriarch.jobs.result import Result
 from matriarch.jobs.spec import BackupTask, JobSpec, RestoreTask, VerifyTask
 from matriarch.postgres.server_spec import ServerSpec

@@ -11,7 +11,7 @@ from typing import Literal
 import pytest
 from botocore.exceptions import ClientError
 
-from dev.s3 import S3Server
+from dev.servers.s3 import S3Server
 from matriarch.backup.postgresql.load import loader
 from matriarch.backup.postgresql.recovery.unpacking import verify as verify_physical
 from matriarch.cli.settings.store_url import parse_store

@@ -13,8 +13,8 @@ from typing import Any
 
 import pytest
 
-from dev import s3 as s3_server
-from dev.s3 import S3Server
+from dev.servers import s3 as s3_server
+from dev.servers.s3 import S3Server
 from matriarch.common.errors import Refused, Unavailable
 from matriarch.repository.stores import s3
 from matriarch.repository.stores.s3 import S3

@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from dev import s3 as s3_server
-from dev.s3 import S3Server
+from dev.servers import s3 as s3_server
+from dev.servers.s3 import S3Server
 from matriarch.common.cancellation import StopFlag
 from matriarch.common.errors import Corrupt, MatriarchError, Refused, Unavailable
 from matriarch.repository import ownership

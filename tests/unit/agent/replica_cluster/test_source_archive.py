@@ -39,7 +39,7 @@ from matriarch.postgres.timeline import Switch, WalPosition
 from matriarch.resources.blueprint import Blueprint
 from matriarch.resources.config import KEY, config
 from matriarch.resources.pod import pod, pod_hash
-from tests.api_manifests import REPLICA, S3, SOURCE_ARCHIVE, manifest
+from tests.specs.api_manifests import REPLICA, S3, SOURCE_ARCHIVE, manifest
 from tests.unit.decide.replica_cluster.sample_leases import FOLLOWS, HERE
 from tests.unit.decide.replica_cluster.sample_status import NOW, facts
 from tests.unit.support.agent_fakes import FakeInstance, FakeServer

@@ -9,7 +9,7 @@ import pytest
 from matriarch.api.backup.schedule import BackupSchedule
 from matriarch.api.cluster.defaults import SyncRule, fill, retention, sync_rule
 from matriarch.api.cluster.spec import DatabaseCluster
-from tests.api_manifests import S3, manifest
+from tests.specs.api_manifests import S3, manifest
 
 
 def _spec(**change: Any) -> Any:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from matriarch.api.cluster.spec import DatabaseCluster
 from matriarch.api.model import refusals
 from matriarch.postgres.config.parameters import validate
-from tests.api_manifests import manifest
+from tests.specs.api_manifests import manifest
 
 
 def cluster(**spec: object) -> DatabaseCluster:

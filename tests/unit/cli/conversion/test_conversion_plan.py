@@ -15,7 +15,7 @@ from matriarch.common.errors import Refused
 from matriarch.controller.restore.new_cluster import new_cluster_manifest
 from matriarch.jobs.topology_spec import Topology
 from matriarch.resources.conversion import converted_spec
-from tests.api_manifests import S3
+from tests.specs.api_manifests import S3
 
 SPEC = {"version": "17", "instances": 3, "storage": {"size": "5Gi"}, "backup": {"stores": [{"name": "s3", "s3": S3}]}}
 TOPOLOGY = Topology(engine="pglogical", database="app", owner="app", members=(), home_writer="w1")

@@ -15,7 +15,7 @@ from matriarch.resources import names
 from matriarch.resources.blueprint import Blueprint
 from matriarch.resources.config import KEY, config
 from matriarch.resources.pod import pod_hash
-from tests.api_manifests import manifest
+from tests.specs.api_manifests import manifest
 
 
 def blueprint(**change: object) -> Blueprint:

@@ -11,7 +11,7 @@ from matriarch.controller.autoscaling import reconcile
 from matriarch.decide.autoscaling import replicas
 from matriarch.decide.autoscaling.decision import Change
 from matriarch.reports.insights import History
-from tests.api_manifests import manifest
+from tests.specs.api_manifests import manifest
 
 
 @pytest.mark.parametrize(("is_replacing", "decided"), [(False, 4), (True, None)])

@@ -8,7 +8,7 @@ import pytest
 
 from matriarch.controller.metrics.backup import backup_gauges
 from matriarch.controller.metrics.registry import Metrics
-from tests.metric_samples import samples
+from tests.support.metric_samples import samples
 
 STATUS = {
     "conditions": [{"type": "ArchivingWal", "status": "False"}],

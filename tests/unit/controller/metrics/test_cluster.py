@@ -14,7 +14,7 @@ from matriarch.controller.metrics.cluster import cluster_gauges
 from matriarch.controller.metrics.registry import METRICS, Metrics
 from matriarch.controller.queue import Key, WorkQueue
 from matriarch.controller.reconcile import RECONCILERS, resync
-from tests.metric_samples import samples
+from tests.support.metric_samples import samples
 
 ORDERS = ("prod", "orders")
 

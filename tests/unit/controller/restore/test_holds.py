@@ -14,7 +14,7 @@ from matriarch.decide.cluster.facts import Ref
 from matriarch.decide.ha import lease_changes
 from matriarch.decide.ha.lease import LeaseState
 from matriarch.decide.ha.member import Member
-from tests.blueprints import blueprint
+from tests.support.blueprints import blueprint
 
 LED = LeaseState(5, Member("orders-1", "a" * 12), "orders-1", mode="alone", system_identifier="7")
 SUSPENDED = lease_changes.suspended(LED, "r1")

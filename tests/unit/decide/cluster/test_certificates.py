@@ -22,7 +22,7 @@ from matriarch.decide.cluster.certificates import (
     plan_certificates,
 )
 from matriarch.decide.cluster.facts import Ref
-from tests.blueprints import blueprint
+from tests.support.blueprints import blueprint
 
 NOW = datetime(2026, 1, 1, tzinfo=UTC)
 HOSTS = frozenset({"orders-1"})

@@ -22,7 +22,7 @@ from matriarch.postgres.timeline import WalPosition
 from matriarch.resources.blueprint import Blueprint
 from matriarch.resources.config import config
 from matriarch.resources.pod import pod, pod_hash
-from tests.api_manifests import DEMOTION_TOKEN, REPLICA, manifest
+from tests.specs.api_manifests import DEMOTION_TOKEN, REPLICA, manifest
 from tests.unit.decide.replica_cluster.sample_status import FOLLOWS, NOW, facts
 
 

@@ -7,7 +7,7 @@ import pytest
 from matriarch.decide.database.libraries import PRELOADED_FOR, ExtensionUse, decode_uses, derive_preload, encode_uses
 from matriarch.decide.security.facts import SecurityFacts
 from matriarch.decide.security.rules import audit_objects
-from tests.api_manifests import manifest
+from tests.specs.api_manifests import manifest
 
 SETTING = "cron.enable_superuser_jobs"
 NEW = encode_uses([ExtensionUse("pg_cron", "app", "app")])

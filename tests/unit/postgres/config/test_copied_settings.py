@@ -10,7 +10,7 @@ from matriarch.controller.cluster.spec import desired_cluster, findings
 from matriarch.resources.blueprint import Blueprint
 from matriarch.resources.config import KEY, config
 from matriarch.resources.pooler import settings
-from tests.api_manifests import manifest
+from tests.specs.api_manifests import manifest
 
 
 def blueprint(pooler, **spec):

@@ -23,7 +23,7 @@ from matriarch.postgres.config.catalogue_17 import PARAMETERS
 from matriarch.repository import records
 from matriarch.repository.spec import ClusterIdentity, LocalStore, StoreSpec
 from matriarch.resources.jobs.drill_job import FOLDER, DrillJobTemplate, DrillVolume, drill_job
-from tests.metric_samples import samples
+from tests.support.metric_samples import samples
 from tests.unit.support.sample_jobs import WISH
 
 DRILL = DrillJobTemplate(timeout=600, volume=DrillVolume(size="5Gi", needed=1 << 30))

@@ -16,7 +16,7 @@ from matriarch.controller.cluster.view import ClusterView
 from matriarch.decide.cluster.actions import Action, KeepPasswords, MakePassword
 from matriarch.decide.cluster.certificates import CaRotationStep
 from matriarch.decide.cluster.facts import Ref, SavedState
-from tests.blueprints import blueprint
+from tests.support.blueprints import blueprint
 
 APP, SUPERUSER, AUTHORITY = (Ref("Secret", f"orders-{name}") for name in ("app", "superuser", "ca"))
 NOW = datetime(2026, 1, 1, tzinfo=UTC)

@@ -1,0 +1,1 @@
+"""Use an installed operator through kubectl, its resources, its REST API and a browser."""

@@ -1,0 +1,1 @@
+"""Choose and start a Kubernetes cluster, and install the operator on it."""

@@ -1,0 +1,50 @@
+"""What the demo, the tests and the benchmarks may replace on a cluster that is a user's own: only what they made.
+
+On the clusters that `dev.clusters.cluster` makes everything is theirs. With CLUSTER=existing a namespace of the same
+name may hold somebody's databases, so there only those with this label are used, and deleted.
+"""
+
+from __future__ import annotations
+
+import os
+
+from dev.clients.kubectl import Kubectl, Object
+from dev.host import DevError
+
+LABEL = "matriarch.dev/made-by"
+VALUE = "development"
+
+
+def own_namespace(kubectl: Kubectl, name: str, *, empty: bool = False, **labels: str) -> str:
+    """Makes the namespace, or takes the one of an earlier run; `empty`: without what that run left.
+
+    Raises DevError when there is one that was not made here.
+    """
+    found = kubectl.get("namespace", name)
+    if found is not None:
+        _refuse_foreign(name, found)
+        if not empty:
+            return name
+        delete_namespace(kubectl, name)
+    metadata = {"name": name, "labels": {LABEL: VALUE, **labels}}
+    kubectl.apply({"apiVersion": "v1", "kind": "Namespace", "metadata": metadata})
+    return name
+
+
+def delete_namespace(kubectl: Kubectl, name: str) -> None:
+    """Delete a namespace. Its databases and backups are deleted first, while the operator can still run their Jobs."""
+    kubectl.run("delete", "databasecluster,backup,backupschedule,restore", "--all", "-n", name, timeout=180)
+    kubectl.run("delete", "namespace", name, timeout=180)
+
+
+def is_owned(namespace: Object | None) -> bool:
+    """Return whether the namespace exists and these tools created it."""
+    return namespace is not None and (namespace["metadata"].get("labels") or {}).get(LABEL) == VALUE
+
+
+def _refuse_foreign(name: str, namespace: Object) -> None:
+    if os.environ.get("CLUSTER") == "existing" and not is_owned(namespace):
+        raise DevError(
+            f"the namespace {name} of this cluster was not made by this project's tools, which replace what is in it;"
+            f" if all of it may go, `kubectl label namespace {name} {LABEL}={VALUE}`"
+        )

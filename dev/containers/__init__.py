@@ -1,0 +1,1 @@
+"""Build the images, and run programs in their file systems."""

@@ -1,0 +1,53 @@
+"""Check that a built image starts: `python -m dev.start_check postgres IMAGE`.
+
+The operator must import and report the version of these sources. Each PostgreSQL of an image must initialize, start
+with Matriarch's libraries, answer, and create every extension. `images/start-check.sh` does that inside the image.
+"""
+
+from __future__ import annotations
+
+import argparse
+import sys
+
+from dev.containers import images
+from dev.host import PROJECT, DevError, run, succeeds
+from matriarch import __version__
+
+SCRIPT = PROJECT / "images" / "start-check.sh"
+MAJOR_VERSIONS = {"operator": (), "postgres": ("17",), "postgres-18": ("17", "18")}
+
+
+def check(kind: str, image: str, version: str = __version__) -> str:
+    """Return the versions that a local image reports. Raises DevError if it does not start."""
+    return run_script(image, SCRIPT.read_text(), version, *MAJOR_VERSIONS[kind])
+
+
+def outdated(image: str) -> list[str]:
+    """Return one line for each server or extension of a local image that is below its minimum safe version."""
+    report = run_script(image, "if [ -d /usr/lib/postgresql ]; then check-versions; fi")
+    return [line.removeprefix("WARNING: ") for line in report.splitlines()]
+
+
+def run_script(image: str, script: str, *arguments: str) -> str:
+    """Run a shell script in a local image, and return its output."""
+    arguments = ("-s", *arguments)
+    if images.engine() == "docker":
+        as_in_a_pod = ("--read-only", "--tmpfs", "/tmp", "--cap-drop", "ALL")
+        docker = ("docker", "run", "--rm", "--interactive", "--pull", "never", "--network", "none", *as_in_a_pod)
+        return run(*docker, "--entrypoint", "sh", image, *arguments, stdin=script)
+    container = run("buildah", "from", "--pull-never", image).strip()
+    try:
+        return run("buildah", "run", "--isolation", "chroot", container, "--", "sh", *arguments, stdin=script)
+    finally:
+        succeeds("buildah", "rm", container)
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("kind", choices=MAJOR_VERSIONS)
+    parser.add_argument("image", help="the image's name in Docker or buildah")
+    options = parser.parse_args()
+    try:
+        print(check(options.kind, options.image), end="")
+    except DevError as error:
+        sys.exit(f"{options.image} does not start: {error}")

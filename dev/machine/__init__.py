@@ -1,0 +1,1 @@
+"""What this machine permits and provides: privileges, package mirrors, free ports and the cache."""

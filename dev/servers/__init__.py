@@ -1,0 +1,1 @@
+"""Servers that tests start: object stores, a bare API server, a registry and OpenSearch."""

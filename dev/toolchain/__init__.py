@@ -1,0 +1,1 @@
+"""Download or compile the programs that the local Kubernetes and the tests run."""

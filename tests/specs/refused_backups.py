@@ -1,0 +1,262 @@
+"""What the API refuses of Backups, of their schedules, and of Restores."""
+
+from __future__ import annotations
+
+from tests.specs.api_manifests import GCS, S3, Bad
+
+BACKUPS: tuple[Bad, ...] = (
+    Bad(
+        "a backup made into another",
+        "Backup",
+        {"store": "other"},
+        "spec",
+        "the spec cannot change, because this resource runs only once: create a new one instead",
+        old={},
+        twin=False,
+    ),
+    *(
+        Bad(
+            f"increments of a {how.get('method', 'logical')} {kind}",
+            kind,
+            {"incremental": {}, **how},
+            "spec.incremental",
+            "incremental applies only to physical backups: set method to physical, or remove incremental",
+        )
+        for kind in ("Backup", "BackupSchedule")
+        for how in ({}, {"method": "logical"})
+    ),
+    *(
+        Bad(f"{what} of a {kind} with {how}", kind, how, f"spec.{what}", message)
+        for kind in ("Backup", "BackupSchedule")
+        for what, how, message in (
+            (
+                "format",
+                {"method": "physical", "format": "directory"},
+                "format applies only to logical backups: remove it, or set method to logical",
+            ),
+            *(
+                (
+                    "jobs",
+                    how,
+                    "jobs applies only to the directory format: set format to directory, or remove jobs",
+                )
+                for how in ({"jobs": 4}, {"format": "plain", "jobs": 4})
+            ),
+        )
+    ),
+    *(
+        Bad(
+            f"{kind} with {field} {rate}",
+            kind,
+            {"drill": {"cron": "0 5 * * 0", "maxRate": rate}} if "drill" in field else {"maxRate": rate},
+            f"spec.{field}",
+            "maxRate is in bytes per second and must be at least 1Mi, such as 20Mi: at a lower rate, one GiB takes"
+            " over 15 minutes",
+        )
+        for kind, field in (
+            ("Backup", "maxRate"),
+            ("BackupSchedule", "maxRate"),
+            ("BackupSchedule", "drill.maxRate"),
+            ("Restore", "maxRate"),
+        )
+        for rate in ("1023Ki", "20", "0")
+    ),
+    *(
+        Bad(
+            f"cron {line!r}",
+            "BackupSchedule",
+            {"cron": line},
+            "spec.cron",
+            "cron must be @hourly, @daily, @weekly, @monthly, @yearly, or five fields of crontab syntax (minute, hour,"
+            " day of the month, month, day of the week), such as 0 2 * * *",
+        )
+        for line in ("0 2 * *", "@reboot", "every night", "0 0 2 * * *")
+    ),
+    Bad(
+        "cron with a question mark",
+        "BackupSchedule",
+        {"cron": "0 2 ? * *"},
+        "spec.cron",
+        "cron does not support ?: write * in its place, and use five fields, such as 0 2 * * *",
+    ),
+    *(
+        Bad(
+            f"cron {line!r}",
+            "BackupSchedule",
+            {"cron": line},
+            "spec.cron",
+            "cron never fires, because none of its months has such a day: choose a day that exists, or L for the last"
+            " of each month",
+        )
+        for line in ("0 0 30 2 *", "0 0 31 feb *", "15 3 30,31 02 *", "0 0 31 4,6,9,11 *", "0 0 31 NOV *")
+    ),
+    Bad(
+        "restore of nothing",
+        "Restore",
+        {"source": {"backup": None}},
+        "spec.source",
+        "set exactly one of backup (a Backup in this namespace), schedule (the newest good Backup of a BackupSchedule)"
+        " and store (a backup in a store)",
+    ),
+    Bad(
+        "restore of two things",
+        "Restore",
+        {"source": {"store": {"s3": S3}}},
+        "spec.source",
+        "set exactly one of backup (a Backup in this namespace), schedule (the newest good Backup of a BackupSchedule)"
+        " and store (a backup in a store)",
+    ),
+    Bad(
+        "restore from a store of no kind",
+        "Restore",
+        {"source": {"backup": None, "store": {}}},
+        "spec.source.store",
+        "set exactly one of s3, gcs, azure and local",
+    ),
+    Bad(
+        "restore from a claim that is yet to be made",
+        "Restore",
+        {"source": {"backup": None, "store": {"local": {"size": "1Gi"}}}},
+        "spec.source.store",
+        "a restore reads an existing volume: set local.claimName",
+    ),
+    Bad(
+        "restore of a bucket at Google as it was",
+        "Restore",
+        {"source": {"backup": None, "store": {"gcs": GCS, "asOf": "2026-03-01T14:05:00Z"}}},
+        "spec.source.store.asOf",
+        "asOf requires s3: other kinds of store can be read only in their current state",
+    ),
+    Bad(
+        "restore of a volume as it was",
+        "Restore",
+        {"source": {"backup": None, "store": {"local": {"claimName": "x"}, "asOf": "2026-03-01T14:05:00Z"}}},
+        "spec.source.store.asOf",
+        "asOf requires s3: other kinds of store can be read only in their current state",
+    ),
+    Bad(
+        "restore into a name that another cluster's pooler has",
+        "Restore",
+        {"target": {"cluster": "orders-pooler"}},
+        "spec.target.cluster",
+        "a cluster's name cannot end in -pooler, because it may clash with another cluster's objects: choose another"
+        " name",
+    ),
+    Bad(
+        "restore into a name that another cluster's objects have",
+        "Restore",
+        {"target": {"cluster": "orders-backup"}},
+        "spec.target.cluster",
+        "a cluster's name cannot end in -backup, because it may clash with another cluster's objects: choose another"
+        " name",
+    ),
+    Bad(
+        "restore with a parameter of the operator",
+        "Restore",
+        {"target": {"overrides": {"parameters": {"data_checksums": "off"}}}},
+        "spec.target.overrides.parameters",
+        "parameter data_checksums is managed by Matriarch: it stays on, because an acknowledged write must be on disk."
+        " Remove it from parameters",
+    ),
+    Bad(
+        "restore for an owner that is PostgreSQL's",
+        "Restore",
+        {"target": {"overrides": {"bootstrap": {"owner": "postgres"}}}},
+        "spec.target.overrides.bootstrap.owner",
+        "owner cannot be postgres, public, none, current_user, current_role or session_user, nor begin with pg_ or"
+        " matriarch_, because PostgreSQL and Matriarch reserve these names: choose another name",
+    ),
+    Bad(
+        "restore in place without the right word",
+        "Restore",
+        {"inPlace": {"confirm": "yes"}},
+        "spec.inPlace.confirm",
+        "inPlace.confirm must be copy, the cluster whose data is replaced",
+    ),
+    Bad(
+        "one database with the confirmation for all",
+        "Restore",
+        {"inPlace": {"confirm": "copy"}, "database": "shop"},
+        "spec.inPlace.confirm",
+        "inPlace.confirm must be <cluster>/<database> to replace one database",
+    ),
+    Bad(
+        "tables in place",
+        "Restore",
+        {"inPlace": {"confirm": "copy"}, "tables": {"names": ["t"], "intoSchema": "old"}},
+        "spec",
+        "set at most one of inPlace, tables and undo",
+    ),
+    Bad(
+        "tables with overrides",
+        "Restore",
+        {"target": {"overrides": {"instances": 1}}, "tables": {"names": ["t"], "intoSchema": "old"}},
+        "spec.target",
+        "tables and undo work in an existing cluster: set only target.cluster",
+    ),
+    Bad(
+        "undo in one database",
+        "Restore",
+        {"undo": {"transaction": "7"}, "database": "shop"},
+        "spec.undo",
+        "undo finds its time and database from the transaction: remove recoveryTarget and database",
+    ),
+    Bad(
+        "undo with the wrong confirmation",
+        "Restore",
+        {"undo": {"transaction": "7", "confirm": "yes"}},
+        "spec.undo.confirm",
+        "undo.confirm must equal target.cluster, and needs undo.transaction or undo.all",
+    ),
+    Bad(
+        "held jobs in place",
+        "Restore",
+        {"inPlace": {"confirm": "copy"}, "target": {"holdScheduledJobs": True}},
+        "spec.target.holdScheduledJobs",
+        "holdScheduledJobs is for a new cluster: with inPlace, set the DatabaseCluster's parameters",
+    ),
+    Bad(
+        "overrides in place",
+        "Restore",
+        {"inPlace": {"confirm": "copy"}, "target": {"overrides": {"instances": 1}}},
+        "spec.target",
+        "overrides are for a new cluster: with inPlace, edit the DatabaseCluster instead",
+    ),
+    Bad(
+        "an application by a label that cannot be",
+        "Restore",
+        {"inPlace": {"confirm": "copy", "applicationSelector": {"matchLabels": {"app=shop": "x"}}}},
+        "spec.inPlace.applicationSelector.matchLabels",
+        "matchLabels has an invalid label name: write labels as `kubectl get deploy --show-labels` shows them",
+    ),
+    Bad(
+        "a recovery to two targets",
+        "Restore",
+        {"recoveryTarget": {"to": "latest", "lsn": "0/3000148"}},
+        "spec.recoveryTarget",
+        "set exactly one of to (latest or immediate), time, lsn, xid and name",
+    ),
+    Bad(
+        "WAL onto a logical backup",
+        "Restore",
+        {"source": {"backup": None, "store": {"s3": S3, "method": "logical"}}, "recoveryTarget": {"to": "latest"}},
+        "spec.source.store.method",
+        "point-in-time recovery needs a physical backup: set source.store.method to physical, or remove recoveryTarget",
+    ),
+    Bad(
+        "shipped changes without a recovery target",
+        "Restore",
+        {"source": {"backup": None, "store": {"s3": S3, "method": "litestream"}}},
+        "spec.source.store.method",
+        "method litestream restores a point in time: set recoveryTarget.time, or recoveryTarget.to: latest",
+    ),
+    Bad(
+        "a restore run again",
+        "Restore",
+        {"target": {"cluster": "other"}},
+        "spec",
+        "the spec cannot change, because this resource runs only once: create a new one instead",
+        old={},
+        twin=False,
+    ),
+)

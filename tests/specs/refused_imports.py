@@ -1,0 +1,17 @@
+"""Import specs that the API server refuses."""
+
+from matriarch.api.online_import import ImportSource, ImportSpec
+from tests.specs.api_manifests import Bad
+
+(_ONE_SOURCE,) = (rule.message for rule in ImportSource.rules)
+_FIXED, _ITSELF, _CAP = (rule.message for rule in ImportSpec.rules)
+_KIND = "Import"
+_FROM_TARGET = {"source": {"secretName": None, "cluster": "orders"}}
+
+IMPORTS = (
+    Bad("an import into another cluster", _KIND, {"cluster": "other"}, "spec", _FIXED, old={}, twin=False),
+    Bad("an import from another source", _KIND, {"source": {"secretName": "new"}}, "spec", _FIXED, old={}, twin=False),
+    Bad("an import from two sources", _KIND, {"source": {"cluster": "old"}}, "spec.source", _ONE_SOURCE),
+    Bad("an import from its target", _KIND, _FROM_TARGET, "spec.source.cluster", _ITSELF),
+    Bad("an import's WAL cap without a unit", _KIND, {"maxRetainedWal": "500"}, "spec.maxRetainedWal", _CAP),
+)

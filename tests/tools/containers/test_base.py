@@ -1,0 +1,54 @@
+"""The images' base can be made again after it was interrupted anywhere."""
+
+from __future__ import annotations
+
+import subprocess
+from typing import TYPE_CHECKING
+
+import pytest
+
+from dev.containers import base
+from dev.host import DevError, succeeds
+from dev.machine.hostconfig import Archives
+
+if TYPE_CHECKING:
+    from pathlib import Path
+
+
+def test_what_a_killed_debootstrap_left_mounted_is_no_obstacle(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    left = tmp_path / "base" / f"{base.key()}.half" / "proc"
+    left.mkdir(parents=True)
+    if not succeeds("mount", "-t", "tmpfs", "tmpfs", left):
+        pytest.skip("mounting needs root")
+    monkeypatch.setattr(base, "CACHE", tmp_path)
+    monkeypatch.setattr(base, "debian_archives", lambda: Archives("http://archive.example.org/debian"))
+    monkeypatch.setattr(base, "run", lambda *_, **__: "")
+    try:
+        root = base._bootstrap()
+        assert (root / "etc/apt/sources.list").exists()
+        assert not (root / "proc").exists()
+    finally:
+        subprocess.run(["umount", "--quiet", left], check=False)
+
+
+@pytest.mark.parametrize("mmdebstrap_works", [True, False])
+def test_the_base_keeps_no_settings_of_the_machine(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, *, mmdebstrap_works: bool
+) -> None:
+    def bootstrap(program: str, *words: object, timeout: float) -> str:
+        root = tmp_path / "base" / f"{base.key()}.half"
+        (root / program).touch()
+        if program == "mmdebstrap":
+            settings = root / "etc/apt/apt.conf.d/99mmdebstrap"
+            settings.parent.mkdir(parents=True)
+            settings.write_text(repr(words))
+            if not mmdebstrap_works:
+                raise DevError("mmdebstrap failed")
+        return ""
+
+    monkeypatch.setattr(base, "CACHE", tmp_path)
+    monkeypatch.setattr(base, "debian_archives", lambda: Archives("http://archive.example.org/debian"))
+    monkeypatch.setattr(base, "run", bootstrap)
+    root = base._bootstrap()
+    files = {str(path.relative_to(root)) for path in root.rglob("*") if path.is_file()}
+    assert files == {*base.CONTAINER, "mmdebstrap" if mmdebstrap_works else "debootstrap"}
