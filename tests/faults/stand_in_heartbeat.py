@@ -1,6 +1,6 @@
-"""Takes the heartbeat's place in a Pod of namespaces: sends the supervisor what a test writes to `deadline`.
+"""A fake heartbeat process that sends the supervisor the deadline that a test writes to the file `deadline`.
 
-The file holds nanoseconds from now, or "hang" for a heartbeat that says nothing any more.
+It runs in a Pod simulated with namespaces. The file holds nanoseconds from now, or "hang" to stop all messages.
 """
 
 from __future__ import annotations
@@ -15,20 +15,20 @@ from matriarch.agent.clock import boottime
 from matriarch.agent.supervisor import watchdog_message
 
 
-def main(wanted: Path) -> None:
-    line = socket.socket(fileno=int(os.environ[watchdog_message.ENVIRONMENT]))
-    told = ""
+def main(deadline_file: Path) -> None:
+    channel = socket.socket(fileno=int(os.environ[watchdog_message.ENVIRONMENT]))
+    last_sent = ""
     while True:
-        text = wanted.read_text() if wanted.exists() else ""
+        text = deadline_file.read_text() if deadline_file.exists() else ""
         while text == "hang":
-            wanted.unlink()
+            deadline_file.unlink()
             time.sleep(3600)
-        if text and text != told:
-            told = text
+        if text and text != last_sent:
+            last_sent = text
             deadline = boottime() + int(text)
-            line.send(watchdog_message.pack(1, deadline))
-            (wanted.parent / "deadline.sent").write_text(str(deadline))
-        line.send(watchdog_message.pack(1, None))
+            channel.send(watchdog_message.pack(1, deadline))
+            (deadline_file.parent / "deadline.sent").write_text(str(deadline))
+        channel.send(watchdog_message.pack(1, None))
         time.sleep(0.02)
 
 

@@ -1,4 +1,8 @@
-"""Histories under a few faults, a few minutes: one of every family, two of them at once. The long run is a command."""
+"""Check client histories in a short fault-injection run.
+
+The run takes a few minutes and injects one fault of each family, up to two at a time. The long run is a separate
+command.
+"""
 
 from __future__ import annotations
 
@@ -29,7 +33,7 @@ QUICK = (
 )
 
 
-@pytest.mark.timeout(840)  # four minutes, and patience for a machine that has more to do
+@pytest.mark.timeout(840)  # takes four minutes; the rest is a margin for a busy machine
 def test_nothing_is_lost_and_no_read_is_wrong(histories: Ground, artifacts: Path) -> None:
     piece = Piece(histories.cluster, histories.nodes, artifacts / "history", random.Random(1))
     result: PieceResult = piece.run(1, 0, QUICK)
@@ -37,7 +41,7 @@ def test_nothing_is_lost_and_no_read_is_wrong(histories: Ground, artifacts: Path
     assert result.stuck == ""
     assert result.violations == ()
     assert result.lost == 0
-    # A fault that was not struck, or a load that did nothing, proves nothing.
+    # The run proves nothing unless every fault was injected and the workload made progress.
     assert not [s for r in result.rounds for s in r.struck if "not struck" in s]
     assert sum(r.acknowledged for r in result.rounds) > 1000
     assert sum(r.epochs for r in result.rounds) >= 3
@@ -46,7 +50,7 @@ def test_nothing_is_lost_and_no_read_is_wrong(histories: Ground, artifacts: Path
 
 @pytest.mark.timeout(840)
 def test_bounded_reads_are_at_most_two_seconds_old(histories: Ground, artifacts: Path) -> None:
-    """Where the old primary says nothing, so that only the wait which these reads give up would be left."""
+    """The old primary fails silently, so failover is delayed only by the wait that bounded reads skip."""
     rounds = [Round((Blow(fault, "primary", 0.0, 6.0),)) for fault in ("node-cut", "node-cut-out", "node-kill")]
     bounded = replace(histories, spec={"replication": {"reads": "bounded"}})
     bounded.renew()

@@ -1,8 +1,8 @@
-"""What is fuzzed: every reader of what a store holds. Each takes any bytes and proves one property.
+"""Fuzz targets for every reader of stored data. Each takes arbitrary bytes and checks one property.
 
-Either the very data that was written comes out, or one of our declared errors; a stranger's bytes are never executed,
-nothing is written outside the target, and memory stays below a bound. Where a target seals the input itself (`map`,
-`details`, `body`) the input is what a holder of the key could have written: the reader has to be safe even then.
+A reader must return exactly the data that was written, or raise a declared error. It must not execute untrusted bytes,
+write outside the target directory or exceed the memory limit. The targets `map`, `details` and `body` seal the input
+themselves, because readers must be safe even if the writer had the key.
 """
 
 from __future__ import annotations
@@ -47,11 +47,11 @@ from tests.fuzz.edits import edited
 from tests.fuzz.world import KEK, PAIR, SYSTEM, Memory
 
 DECLARED = (Refused, Corrupt)
-MEMORY = 500 << 20  # bytes that readers may hold beside what was there before
+MEMORY = 500 << 20  # bytes that readers may use above the baseline
 _IDENTITY = ClusterIdentity(namespace="", name="", uid="")
 
 
-class Violation(AssertionError):  # noqa: N818 - reads as what it is
+class Violation(AssertionError):  # noqa: N818 - clear without the Error suffix
     """The property does not hold."""
 
 
@@ -61,7 +61,7 @@ class Target:
     run: Callable[[bytes], None]
     seeds: Callable[[], Iterable[bytes]]
     longest: int
-    """Bytes of an input."""
+    """Maximum input size in bytes."""
 
 
 @cache
@@ -76,24 +76,24 @@ def small() -> dict[bytes, bytes]:
     return world.small_objects()
 
 
-def must(condition: object, what: str) -> None:
+def must(condition: object, message: str) -> None:
     if not condition:
-        raise Violation(what)
+        raise Violation(message)
 
 
-def _most() -> int:
-    """Bytes that this process held at any time."""
+def _peak_memory() -> int:
+    """Return the peak resident memory of this process, in bytes."""
     return resource.getrusage(resource.RUSAGE_SELF).ru_maxrss << 10
 
 
 @cache
 def held_before() -> int:
-    """The same before the first input: other tests of the same process may have held much."""
-    return _most()
+    """Return the peak memory before the first input, which earlier tests in this process may have raised."""
+    return _peak_memory()
 
 
 def bounded() -> None:
-    must(_most() < held_before() + MEMORY, "memory grew over its bound")
+    must(_peak_memory() < held_before() + MEMORY, "memory grew over its bound")
 
 
 # One sealed object: header, slots and stream, fed in pieces of any size.
@@ -111,17 +111,17 @@ def sealed_object(data: bytes) -> None:
     except DECLARED:
         return
     must(opener.header is not None, "opened without a header")
-    must(b"".join(out) in small().values(), "a stream that nobody sealed was opened")
+    must(b"".join(out) in small().values(), "a forged stream was opened")
 
 
 def header(data: bytes) -> None:
     with contextlib.suppress(*DECLARED):
         found = Header.parse(data)
-        must(found.raw == data, "a header that is not its bytes")
+        must(found.raw == data, "the parsed header differs from its input")
 
 
 def slots(data: bytes) -> None:
-    dek, found = _slots_of_the_world()
+    dek, found = _sample_data_key()
     try:
         wanted = json.loads(data)
     except (ValueError, RecursionError):
@@ -129,11 +129,11 @@ def slots(data: bytes) -> None:
     if not isinstance(wanted, list):
         return
     with contextlib.suppress(*DECLARED):
-        must(open_slots(dek, wanted, [KEK, PAIR], what="it").secret == found, "another data key came out")
+        must(open_slots(dek, wanted, [KEK, PAIR], what="it").secret == found, "a wrong data key was returned")
 
 
 @cache
-def _slots_of_the_world() -> tuple[str, bytes]:
+def _sample_data_key() -> tuple[str, bytes]:
     raw = next(r for k, r in made().sealed.items() if k.startswith("manifests/"))
     encryption = FullManifest.parse(raw, where=_manifest_key(raw)).body.encryption
     assert encryption is not None
@@ -145,7 +145,7 @@ def _manifest_key(raw: bytes) -> str:
     return manifest.manifest_key(body["sequence"], body["id"])
 
 
-# Manifests: as they are, and as a holder of the key could write them.
+# Manifests: raw bytes, and bodies that are signed with the correct key.
 
 
 def manifest_bytes(data: bytes) -> None:
@@ -153,7 +153,7 @@ def manifest_bytes(data: bytes) -> None:
         if key.startswith("manifests/"):
             with contextlib.suppress(*DECLARED):
                 FullManifest.parse(data, where=key).open([KEK])
-                must(data == raw, "a manifest that nobody wrote was trusted")
+                must(data == raw, "a forged manifest was trusted")
 
 
 def body(data: bytes) -> None:
@@ -163,7 +163,7 @@ def body(data: bytes) -> None:
         text = canonical(value)
     except (ValueError, RecursionError):
         return
-    dek = Dek(_slots_of_the_world()[1], _slots_of_the_world()[0])
+    dek = Dek(_sample_data_key()[1], _sample_data_key()[0])
     mac = hmac.digest(dek.manifest_key(), text, "sha256").hex()
     raw = canonical({"body": value, "sha256": hashlib.sha256(text).hexdigest(), "hmac": mac})
     store = Memory(dict(made().sealed))
@@ -190,13 +190,13 @@ def details(data: bytes) -> None:
 
 
 def contents(data: bytes) -> None:
-    """A map of any content: what is accepted leads nowhere but below its folder."""
+    """Check that an accepted file map has no path outside its directory."""
     try:
         found = FileMap.from_json(data, backup="sphysicala")
     except DECLARED:
         return
     for path in (*(d.path for d in found.directories), *(f.path for f in found.files)):
-        must(not path.startswith("/") and ".." not in path.split("/"), f"{path!r} leads out")
+        must(not path.startswith("/") and ".." not in path.split("/"), f"{path!r} escapes the directory")
     must(sum(p.size for f in found.files for p in f.pieces) == found.size, "pieces and packs differ")
 
 
@@ -213,10 +213,10 @@ def restore_clear(data: bytes) -> None:
 
 def _restore_physical(content: dict[str, bytes], data: bytes, keys: tuple[Kek, ...], backup: str) -> None:
     store = Memory(edited(content, data), piece=4096)
-    place = Path(tempfile.mkdtemp(prefix="keys-fuzz-", dir="/dev/shm" if os.access("/dev/shm", os.W_OK) else None))
+    scratch = Path(tempfile.mkdtemp(prefix="keys-fuzz-", dir="/dev/shm" if os.access("/dev/shm", os.W_OK) else None))
     try:
-        (place / "beside").write_text("mine")
-        directory = place / "a" / "data"
+        (scratch / "beside").write_text("mine")
+        directory = scratch / "a" / "data"
         request = physical.PhysicalRestoreRequest(store=store, keys=keys, backup=backup, directory=directory, workers=1)
         try:
             physical.restore(request)
@@ -224,20 +224,21 @@ def _restore_physical(content: dict[str, bytes], data: bytes, keys: tuple[Kek, .
             must(not directory.exists() or not list(directory.iterdir()), "a refused restore left something")
         else:
             _compare(directory, made().trees[backup])
-        outside = sorted(p.name for p in place.iterdir() if p.name != "a")
-        must(outside == ["beside"] and (place / "beside").read_text() == "mine", "written outside the target")
+        outside = sorted(p.name for p in scratch.iterdir() if p.name != "a")
+        must(outside == ["beside"] and (scratch / "beside").read_text() == "mine", "written outside the target")
         must(
-            sorted(p.name for p in (place / "a").iterdir()) in ([], ["data"]) if (place / "a").exists() else True, "out"
+            sorted(p.name for p in (scratch / "a").iterdir()) in ([], ["data"]) if (scratch / "a").exists() else True,
+            "out",
         )
     finally:
-        shutil.rmtree(place, ignore_errors=True)
+        shutil.rmtree(scratch, ignore_errors=True)
     bounded()
 
 
 def _compare(directory: Path, wanted: dict[str, bytes]) -> None:
     ours = {"postgresql.auto.conf", "recovery.signal"}
     found = {p.relative_to(directory).as_posix(): p.read_bytes() for p in directory.rglob("*") if p.is_file()}
-    must({k: v for k, v in found.items() if k not in ours} == wanted, "a restore that is not what was backed up")
+    must({k: v for k, v in found.items() if k not in ours} == wanted, "the restore differs from the backup")
 
 
 def read_logical(data: bytes) -> None:
@@ -248,7 +249,7 @@ def read_logical(data: bytes) -> None:
         store = Memory(edited(content, data), piece=8192)
         with contextlib.suppress(*DECLARED):
             opened = manifest_reader.find_trusted(store, backup, keys, False)
-            must(b"".join(loader.read_text(store, opened)) == made().texts[backup], "another text was restored")
+            must(b"".join(loader.read_text(store, opened)) == made().texts[backup], "the restored SQL differs")
     bounded()
 
 
@@ -257,22 +258,22 @@ def read_directory(data: bytes) -> None:
     with contextlib.suppress(*DECLARED):
         opened = manifest_reader.find_trusted(store, "dlogicalaa", (KEK,), False)
         loader.check_object(store, opened, ProgressTracker(), StopFlag())
-        all_of_it = [opened.body.object, *(part.object for part in opened.details.parts)]
-        text = b"".join(piece for one in all_of_it for piece in members.read(store, opened, one))
-        must(text == made().texts["dlogicalaa"], "another text was restored")
-        must(catalog.is_complete(store, opened.manifest), "whole, and not complete")
+        stored_objects = [opened.body.object, *(part.object for part in opened.details.parts)]
+        text = b"".join(piece for one in stored_objects for piece in members.read(store, opened, one))
+        must(text == made().texts["dlogicalaa"], "the restored SQL differs")
+        must(catalog.is_complete(store, opened.manifest), "an intact backup is reported as incomplete")
     bounded()
 
 
-def looks(data: bytes) -> None:
-    """All that only looks at a store: listings, who opens what, a new key."""
+def read_metadata(data: bytes) -> None:
+    """Run the operations that read only metadata, such as listings and key rotation."""
     store = Memory(edited(made().sealed, data))
     extra = data[7 * 8 : 7 * 8 + 200]
     if extra:
-        dek = _slots_of_the_world()[0]
+        dek = _sample_data_key()[0]
         store.content[f"keys/{dek}/{KEK.id}.json"] = extra
         store.content[f"wal/00000001/{extra[:20].hex()}"] = extra
-    for look in (
+    for operation in (
         lambda: catalog.read_catalog(store),
         lambda: catalog.find(store, "latest"),
         lambda: list(key_rotation.list_data_keys(store)),
@@ -281,11 +282,11 @@ def looks(data: bytes) -> None:
         lambda: catalog.sweep(store),
     ):
         with contextlib.suppress(*DECLARED):
-            look()
+            operation()
     for found in catalog.read_catalog(store).manifests:
         must(
             any(found.sha256 == hashlib.sha256(r).hexdigest() for r in made().sealed.values()),
-            "a manifest that nobody wrote is listed",
+            "a forged manifest is listed",
         )
 
 
@@ -296,44 +297,44 @@ def wal(data: bytes) -> None:
     wanted = [n for n in made().wal if n.kind == "history"] if data[:1] < b"\xa0" else list(made().wal)[:1]
     keys = {n.key(encrypted=True): made().sealed[n.key(encrypted=True)] for n in made().wal}
     store = Memory(edited(keys, data[1:]))
-    vault = WalRepository(store, Keyring((KEK,), lambda: 0.0), system=SYSTEM, cluster=_IDENTITY)
+    repository = WalRepository(store, Keyring((KEK,), lambda: 0.0), system=SYSTEM, cluster=_IDENTITY)
     for name in wanted:
         with contextlib.suppress(*DECLARED):
-            found = vault.get(name)
-            must(found is None or found == made().wal[name], "another segment came out of the archive")
+            found = repository.get(name)
+            must(found is None or found == made().wal[name], "the archive returned wrong content")
             must(
                 found is not None or name.key(encrypted=True) not in store.content,
-                "a stored file is said to be missing",
+                "a stored file is reported as missing",
             )
         with contextlib.suppress(*DECLARED):
-            vault.confirm(name, made().wal[name])
+            repository.confirm(name, made().wal[name])
     bounded()
 
 
 def wal_frame(data: bytes) -> None:
-    """A frame from nobody knows whom, in a store in the clear: bounded, and only what fits its name."""
+    """Read an untrusted frame from an unencrypted store. Memory is bounded, and the content must fit its name."""
     for text in ("000000010000000000000002", "00000002.history"):
         name = wal_name(text)
         assert name is not None
-        vault = WalRepository(
+        repository = WalRepository(
             Memory({name.key(encrypted=False): data}), Keyring((), lambda: 0.0), system=SYSTEM, cluster=_IDENTITY
         )
         with contextlib.suppress(*DECLARED):
-            vault.get(name)
+            repository.get(name)
         with contextlib.suppress(*DECLARED):
             objects.unseal(name, data, system=SYSTEM, dek=Dek(bytes(32), "00" * 16))
     bounded()
 
 
 def texts(data: bytes) -> None:
-    """Names, histories and keys that a person or a store gives."""
+    """Parse names, timeline histories and keys, which come from users or from a store."""
     text = data.decode("latin-1")
     names.parse(text)
     wal_name(text)
     with contextlib.suppress(ValueError):
         parse_history(5, text)
     with contextlib.suppress(*DECLARED):
-        must(len(Kek.parse(data, origin="it").id) == 16, "a key without a name")
+        must(len(Kek.parse(data, origin="it").id) == 16, "the key has no valid ID")
 
 
 def _edits(*some: tuple[int, int, int, int, int, int]) -> bytes:
@@ -343,7 +344,7 @@ def _edits(*some: tuple[int, int, int, int, int, int]) -> bytes:
 def _one_of_each() -> list[bytes]:
     return [
         b"",
-        *(_edits((what, which, at, 0, 1, 3)) for what in range(12) for which in range(14) for at in (0, 40000)),
+        *(_edits((kind, which, at, 0, 1, 3)) for kind in range(12) for which in range(14) for at in (0, 40000)),
     ]
 
 
@@ -356,7 +357,7 @@ def _headers() -> list[bytes]:
 
 
 def _slots_seeds() -> list[bytes]:
-    dek, secret = _slots_of_the_world()
+    dek, secret = _sample_data_key()
     both = [key.wrap(Dek(secret, dek)) for key in (KEK, PAIR)]
     return [canonical(both), canonical(both[1:]), b"[]", b'[{"alg":"A256GCM","kek":"' + KEK.id.encode() + b'"}]']
 
@@ -390,7 +391,7 @@ TARGETS: dict[str, Target] = {
         Target("restore-clear", restore_clear, _one_of_each, 170),
         Target("logical", read_logical, _one_of_each, 170),
         Target("directory", read_directory, _one_of_each, 170),
-        Target("looks", looks, _one_of_each, 260),
+        Target("looks", read_metadata, _one_of_each, 260),
         Target("wal", wal, lambda: [b"\0" + e for e in _one_of_each()], 170),
         Target("wal-frame", wal_frame, _frames, 4000),
         Target("texts", texts, lambda: [*_TEXTS, KEK.secret.hex().encode(), PAIR.text.encode()], 300),

@@ -1,4 +1,4 @@
-"""A closed door: clients that come meanwhile wait and get in, and nobody reads before it opens."""
+"""Test the connection gate: new clients wait until it opens, and cannot read before then."""
 
 from __future__ import annotations
 
@@ -23,13 +23,13 @@ async def one(box: Box) -> Member:
     return member
 
 
-async def _log_in(member: Member, **more: object) -> asyncpg.Connection[asyncpg.Record]:
-    words = {"user": "app", "password": "secret", "database": "app", "ssl": "require"} | more
-    return await asyncpg.connect(host=member.address, port=member.box.port, **words)
+async def _log_in(member: Member, **overrides: object) -> asyncpg.Connection[asyncpg.Record]:
+    options = {"user": "app", "password": "secret", "database": "app", "ssl": "require"} | overrides
+    return await asyncpg.connect(host=member.address, port=member.box.port, **options)
 
 
 @pytest.mark.core
-async def test_who_comes_to_a_closed_door_waits_and_gets_in(one: Member) -> None:
+async def test_clients_wait_at_gate_and_connect_when_it_opens(one: Member) -> None:
     clients = [asyncio.create_task(_log_in(one)) for _ in range(4)]
     await eventually(lambda: len(one.children("authentication")) == 4, "all wait")
     await asyncio.sleep(0.3)
@@ -41,7 +41,7 @@ async def test_who_comes_to_a_closed_door_waits_and_gets_in(one: Member) -> None
         await client.close()
 
 
-async def test_no_signal_is_needed_for_the_door(one: Member, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_gate_changes_without_a_reload(one: Member, monkeypatch: pytest.MonkeyPatch) -> None:
     async def reload() -> None:
         pytest.fail("a reload signals every process of the server")
 
@@ -58,12 +58,12 @@ async def test_a_wrong_password_is_refused_at_once(one: Member) -> None:
         await _log_in(one, password="wrong", timeout=3)
 
 
-async def test_the_wait_has_an_end_that_says_why(one: Member) -> None:
+async def test_wait_times_out_with_an_explanation(one: Member) -> None:
     with pytest.raises(asyncpg.CannotConnectNowError, match="not open for clients yet"):
         await _log_in(one, timeout=30)
 
 
-async def test_a_door_that_refuses_does_so_at_once_and_also_those_who_wait(one: Member) -> None:
+async def test_refusing_gate_rejects_new_and_waiting_clients_immediately(one: Member) -> None:
     waiting = asyncio.create_task(_log_in(one))
     await eventually(lambda: one.children("authentication"), "it waits")
     await one.server.lifecycle.set_gate("refuses")
@@ -79,7 +79,7 @@ async def test_a_door_that_refuses_does_so_at_once_and_also_those_who_wait(one: 
     await (await _log_in(one)).close()
 
 
-async def test_while_a_restore_replaces_the_data_nobody_is_let_in_and_who_is_in_goes(one: Member) -> None:
+async def test_gate_closed_for_restore_rejects_logins_and_ends_sessions(one: Member) -> None:
     await one.server.lifecycle.set_gate("open")
     inside = await _log_in(one)
     await inside.execute("BEGIN")
@@ -89,13 +89,13 @@ async def test_while_a_restore_replaces_the_data_nobody_is_let_in_and_who_is_in_
         await inside.execute("COMMIT")
     with pytest.raises(asyncpg.CannotConnectNowError, match="a restore replaces the data"):
         await _log_in(one, timeout=2)
-    assert await one.value("SELECT 1") == 1, "the agent works on"
+    assert await one.value("SELECT 1") == 1, "the agent can still connect"
     await one.server.following.disconnect_clients()
     await one.server.lifecycle.set_gate("open")
     await (await _log_in(one)).close()
 
 
-async def test_a_superuser_from_outside_reads_no_more_than_others_and_a_restore_gets_in(one: Member) -> None:
+async def test_remote_superuser_waits_like_other_clients_except_during_restore(one: Member) -> None:
     await one.sql("ALTER ROLE postgres PASSWORD 'secret'")
     await one.server.lifecycle.configure(replace(one.settings, superuser_access=True, gate="waits"))
     superuser = {"user": "postgres", "database": "postgres"}
@@ -106,10 +106,10 @@ async def test_a_superuser_from_outside_reads_no_more_than_others_and_a_restore_
     await one.server.lifecycle.set_gate("closed")
     await (await waiting).close()
     await (await _log_in(one, **superuser)).close()
-    assert await one.value("SELECT 1") == 1, "the agent comes by the local socket"
+    assert await one.value("SELECT 1") == 1, "the agent connects through the local socket"
 
 
-async def test_who_gives_up_leaves_nothing_behind(one: Member) -> None:
+async def test_backend_exits_when_waiting_client_disconnects(one: Member) -> None:
     client = subprocess.Popen(  # noqa: ASYNC220 - ended below
         [one.paths.bin / "psql", f"host={one.address} port={one.box.port} user=app dbname=app password=secret"],
         stdin=subprocess.DEVNULL,
@@ -121,20 +121,20 @@ async def test_who_gives_up_leaves_nothing_behind(one: Member) -> None:
     await eventually(lambda: not one.children("authentication"), "the backend ended", within=2)
 
 
-async def test_those_who_wait_leave_room_for_the_agent(box: Box) -> None:
+async def test_waiting_clients_leave_connections_free_for_the_agent(box: Box) -> None:
     one = await box.primary(preload=(DOOR,), parameters={"shared_buffers": "16MB", "max_connections": "20"})
     await one.server.lifecycle.set_gate("waits")
     clients = [asyncio.create_task(_log_in(one, timeout=20)) for _ in range(20)]
     await eventually(lambda: any(c.done() for c in clients), "some are refused", within=4)
     assert await one.value("SELECT 1") == 1
     await one.server.lifecycle.set_gate("open")
-    let_in = [c for c in await asyncio.gather(*clients, return_exceptions=True) if isinstance(c, asyncpg.Connection)]
-    assert len(let_in) >= 5, "the agent's room is a few connections, not most of them"
-    for client in let_in:
+    admitted = [c for c in await asyncio.gather(*clients, return_exceptions=True) if isinstance(c, asyncpg.Connection)]
+    assert len(admitted) >= 5, "only a few connections are reserved for the agent"
+    for client in admitted:
         client.terminate()
 
 
-async def test_it_stands_closed_from_the_first_moment_of_a_start(one: Member) -> None:
+async def test_gate_is_closed_from_server_start(one: Member) -> None:
     await one.server.lifecycle.stop("fast")
     (one.paths.pgdata / CLOSED).unlink()
     await one.server.lifecycle.start_primary()
@@ -142,14 +142,14 @@ async def test_it_stands_closed_from_the_first_moment_of_a_start(one: Member) ->
         await _log_in(one, timeout=0.5)
 
 
-async def test_members_of_the_cluster_are_not_kept(box: Box, one: Member) -> None:
+async def test_cluster_members_bypass_the_gate(box: Box, one: Member) -> None:
     two = await box.standby(2, one, preload=(DOOR,))
     await streaming(one, two)
-    assert not (two.paths.pgdata / CLOSED).exists()  # the copy's own door is open
+    assert not (two.paths.pgdata / CLOSED).exists()  # the clone's own gate is open
     await (await _log_in(two)).close()
 
 
-async def test_who_waits_through_a_promotion_may_write(box: Box) -> None:
+async def test_client_that_waits_through_promotion_can_write(box: Box) -> None:
     one = await box.primary(preload=(DOOR,))
     two = await box.standby(2, one, preload=(DOOR,), standby_names="")
     await two.server.lifecycle.set_gate("waits")
@@ -176,12 +176,12 @@ async def test_without_the_library_clients_are_refused(box: Box) -> None:
         return False
 
     await eventually(refused, "pg_hba.conf refuses")
-    # Settings that name the library do not put it into a server that runs.
+    # Adding the library to the settings does not load it into a running server.
     await one.server.lifecycle.configure(replace(one.settings, preload=(DOOR,), gate="waits"))
     assert await refused()
 
 
-async def test_a_new_agent_knows_what_the_server_has(one: Member) -> None:
+async def test_restarted_agent_detects_loaded_gate_library(one: Member) -> None:
     await one.restart_agent()
     await one.server.lifecycle.configure(replace(one.settings, gate="waits"))
     with pytest.raises(TimeoutError):

@@ -1,4 +1,4 @@
-"""Who follows whom: clones stream, follow a new upstream, and stop when they promised to."""
+"""Test that standbys stream, switch to a new upstream, and stop streaming after a promise."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ from tests.unit.support.agent_fakes import FakeInstance
 pytestmark = pytest.mark.timeout(240)
 
 
-async def test_a_clone_streams_and_says_so(box: Box) -> None:
+async def test_clone_streams_and_reports_its_status(box: Box) -> None:
     one = await box.primary()
     two = await box.standby(2, one)
     await one.sql("CREATE TABLE t AS SELECT generate_series(1, 1000) AS i")
@@ -39,7 +39,7 @@ async def test_a_clone_streams_and_says_so(box: Box) -> None:
 
 
 @pytest.mark.core
-async def test_the_cut_ends_the_stream_at_once_and_for_good(box: Box) -> None:
+async def test_cut_stream_takes_effect_immediately_and_persists(box: Box) -> None:
     one = await box.primary()
     two = await box.standby(2, one)
     await two.server.following.cut_stream()
@@ -54,8 +54,8 @@ async def test_the_cut_ends_the_stream_at_once_and_for_good(box: Box) -> None:
     assert two.children("walreceiver") == []
 
 
-async def test_the_cut_works_while_a_reader_blocks_replay(box: Box) -> None:
-    """The startup process does not read its settings then, and the receiver would acknowledge on (S4)."""
+async def test_cut_stream_works_while_a_reader_blocks_replay(box: Box) -> None:
+    """The blocked startup process does not reload settings, so the receiver would keep acknowledging (S4)."""
     one = await box.primary(names='ANY 1 ("orders-2-aaaa")')
     two = await box.standby(2, one)
     await one.sql("CREATE TABLE t (i int)")
@@ -69,54 +69,54 @@ async def test_the_cut_works_while_a_reader_blocks_replay(box: Box) -> None:
     lsn = await one.server.quorum.write_record()
     with pytest.raises(Unavailable):
         await one.server.quorum.confirm_flushed(lsn, [two.name], 1, timeout=1.0)
-    # what was received counts, though it is not replayed; no restart was needed to tell
+    # Received WAL counts even before it is replayed, and reading the position needs no restart.
     position = await two.server.following.vote_position(timeout=1.0)
     assert position.lsn < lsn
     status = await two.server.queries.status()
     assert status is not None
     assert status.received_lsn == position.lsn > status.replayed_lsn
     assert await two.server.following.end_client_sessions() == 1
-    await eventually(lambda: _replayed(two, position.lsn), "replay goes on")
+    await eventually(lambda: _replayed(two, position.lsn), "replay resumes")
     reader.terminate()
 
 
-async def test_a_primary_sees_whether_its_heir_replays(box: Box, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_primary_detects_replay_lag_of_switchover_target(box: Box, monkeypatch: pytest.MonkeyPatch) -> None:
     one = await box.primary()
     two = await box.standby(2, one)
-    heir = decided.Member.parse(two.name)
-    holder: Any = FakeInstance(server=one.server)
-    assert heir is not None
+    target = decided.Member.parse(two.name)
+    primary: Any = FakeInstance(server=one.server)
+    assert target is not None
     await one.sql("CREATE TABLE t (i int)")
     monkeypatch.setattr(demotion, "REPLAY_WAIT", 30.0)
-    async with asyncio.timeout(5):  # and not only when the standby tells its status, every 10 s
-        await demotion.await_replay(holder, heir)
+    async with asyncio.timeout(5):  # must not wait for the standby's status message, which is sent every 10 s
+        await demotion.await_replay(primary, target)
     monkeypatch.setattr(demotion, "REPLAY_WAIT", 1.0)
     await eventually(lambda: _exists(two, "t"), "the table on the standby")
     reader = await two.connect()
     await reader.execute("BEGIN; SELECT count(*) FROM t")
     await one.sql("DROP TABLE t")
     with pytest.raises(Refused, match="WAL replay on orders-2 is lagging"):
-        await demotion.await_replay(holder, heir)
-    waits = asyncio.create_task(demotion.await_replay(holder, heir))
+        await demotion.await_replay(primary, target)
+    waits = asyncio.create_task(demotion.await_replay(primary, target))
     await asyncio.sleep(0.2)
     await reader.execute("COMMIT")
     await waits
     reader.terminate()
 
 
-async def test_the_cut_ends_a_receiver_that_is_still_connecting(box: Box) -> None:
-    """It has read key and service file, and no view shows it (S4)."""
+async def test_cut_stream_ends_a_receiver_that_is_still_connecting(box: Box) -> None:
+    """Such a receiver has already read the key and the service file, but no view shows it (S4)."""
     one = await box.primary()
     two = await box.standby(2, one)
     with socket.socket() as silent:
         silent.bind(("127.0.0.9", box.port))
-        silent.listen(8)  # connections are made, and nobody ever answers
-        nobody = replace(two.upstream(one), address="127.0.0.9", instance="orders-9", hostname="orders-9")
-        await two.server.following.attach(nobody)
+        silent.listen(8)  # accepts connections but never replies
+        unresponsive = replace(two.upstream(one), address="127.0.0.9", instance="orders-9", hostname="orders-9")
+        await two.server.following.attach(unresponsive)
         await eventually(lambda: two.children("walreceiver"), "a receiver that connects")
         assert await two.value("SELECT count(*) FROM pg_stat_wal_receiver WHERE status = 'streaming'") == 0
         (startup,) = two.children("startup")
-        os.kill(startup, signal.SIGSTOP)  # it would end the receiver when it reads its settings; it may take its time
+        os.kill(startup, signal.SIGSTOP)  # simulates a delay in the reload that would end the receiver
         await two.server.following.cut_stream()
         assert two.children("walreceiver") == []
         os.kill(startup, signal.SIGCONT)
@@ -124,7 +124,7 @@ async def test_the_cut_ends_a_receiver_that_is_still_connecting(box: Box) -> Non
         assert two.children("walreceiver") == []
 
 
-async def test_the_cut_says_so_when_a_receiver_cannot_be_ended(box: Box) -> None:
+async def test_cut_stream_fails_if_receiver_cannot_be_ended(box: Box) -> None:
     one = await box.primary()
     two = await box.standby(2, one)
     (receiver,) = two.children("walreceiver")
@@ -136,7 +136,7 @@ async def test_the_cut_says_so_when_a_receiver_cannot_be_ended(box: Box) -> None
     assert two.children("walreceiver") == []
 
 
-async def test_the_cut_lasts_over_a_restart_and_a_new_agent(box: Box) -> None:
+async def test_stream_stays_cut_across_server_and_agent_restarts(box: Box) -> None:
     one = await box.primary()
     two = await box.standby(2, one)
     await two.restart_agent()
@@ -157,7 +157,7 @@ async def test_attach_follows_another_upstream_live(box: Box) -> None:
     three = await box.standby(3, one)
     await two.server.slots.ensure_slots({three.slot: None})
     postmaster = three.server.postmaster()
-    await three.server.following.attach(three.upstream(two))  # cascading, to have an upstream that is no primary
+    await three.server.following.attach(three.upstream(two))  # cascade, so that the upstream is a standby
     await streaming(two, three)
     lsn = await one.server.quorum.write_record()
     await two.server.quorum.confirm_flushed(lsn, [three.name], 1)
@@ -166,7 +166,7 @@ async def test_attach_follows_another_upstream_live(box: Box) -> None:
 
 
 async def test_position_after_a_restart_without_upstream(box: Box) -> None:
-    """Then nothing counts as received, and what replay has reached at first is too little (L10)."""
+    """After such a restart there is no receive position, and the early replay position is too low (L10)."""
     one = await box.primary()
     two = await box.standby(2, one)
     await one.sql("CREATE TABLE t AS SELECT generate_series(1, 100000) AS i")
@@ -179,11 +179,11 @@ async def test_position_after_a_restart_without_upstream(box: Box) -> None:
     assert (await two.server.following.vote_position()).timeline == two.identify()
 
 
-async def test_a_certificate_of_somebody_else_streams_nothing(box: Box) -> None:
+async def test_certificate_of_non_instance_cannot_stream(box: Box) -> None:
     one = await box.primary()
     two = await box.standby(2, one)
     folder = box.root / "outsider"
-    box.ca.issue("matriarch_backup", folder)  # of the same authority, but no instance
+    box.ca.issue("matriarch_backup", folder)  # signed by the same CA, but not for an instance
     target = f"host=orders-1 hostaddr={one.address} port={box.port} sslmode=verify-full sslrootcert={folder}/ca.crt"
     keys = f"sslcert={folder}/tls.crt sslkey={folder}/tls.key"
     for user in ("matriarch_stream", "matriarch_clone", "matriarch_backup"):
@@ -201,7 +201,7 @@ async def test_a_certificate_of_somebody_else_streams_nothing(box: Box) -> None:
         two.psql("-c", "SELECT 1", connection=plain)
 
 
-async def test_a_renewed_certificate_is_taken_up_without_a_restart(box: Box) -> None:
+async def test_renewed_certificate_is_loaded_without_restart(box: Box) -> None:
     one = await box.primary()
     two = await box.standby(2, one)
     before = (one.paths.tls / "tls.crt").read_bytes()

@@ -1,6 +1,6 @@
-"""Standbys that are not consistent yet: who of them follows a primary before it can say how far its WAL reaches.
+"""Test when a standby that is not yet consistent may follow a primary before it can report its end of WAL.
 
-`test_subtransactions.py` has those that are consistent, and take no connections all the same.
+`test_subtransactions.py` covers standbys that are consistent but still do not accept connections.
 """
 
 from __future__ import annotations
@@ -32,28 +32,28 @@ def _name(member: Member) -> Name:
     return Name(member.instance, member.identity.incarnation)
 
 
-async def _looks(member: Member, holder: Member, lease: LeaseState, *, within: float) -> bool:
-    """What the loop does with a server that gives no answer; whether it was told to follow the holder."""
-    nobody: Any = None
+async def _poll_until_attached(member: Member, primary: Member, lease: LeaseState, *, within: float) -> bool:
+    """Poll an unresponsive server as the agent's loop does. Return whether it was attached to the primary."""
+    unused: Any = None
     leases: Any = SimpleNamespace(state=lease, version="1")
     env: Any = SimpleNamespace(instance=member.instance, node="n")
     heartbeat: Any = SimpleNamespace(view=SimpleNamespace(peers=()))
-    instance = Instance(env, nobody, nobody, leases, nobody, heartbeat, member.server, nobody, nobody)
+    instance = Instance(env, unused, unused, leases, unused, heartbeat, member.server, unused, unused)
     instance.me = _name(member)
     instance.server_role = "starting"
-    instance.addresses = {holder.instance: holder.address}
+    instance.addresses = {primary.instance: primary.address}
     follower = Follower(instance)
-    follower.upstream = lambda *_: member.upstream(holder)  # type: ignore[method-assign]  # which knows the port
+    follower.upstream = lambda *_: member.upstream(primary)  # type: ignore[method-assign]  # uses the test port
     for _ in range(int(2 * within)):
-        await follower._not_ready(lease, instance.me, _name(holder))
+        await follower._not_ready(lease, instance.me, _name(primary))
         if instance.standby.following is not None:
             return True
         await asyncio.sleep(0.5)
     return False
 
 
-async def _parted(box: Box) -> tuple[Member, Member, LeaseState]:
-    """A primary that died with much to recover and a commit that nobody else has, and its successor."""
+async def _diverged_pair(box: Box) -> tuple[Member, Member, LeaseState]:
+    """Return a crashed primary with a long recovery and an unreplicated commit, its successor, and the Lease."""
     one = await box.primary()
     two = await box.standby(2, one)
     await one.sql("CREATE TABLE t AS SELECT generate_series(1, 400000) AS i")
@@ -74,7 +74,7 @@ async def _parted(box: Box) -> tuple[Member, Member, LeaseState]:
 
 
 async def _write(member: Member) -> None:
-    """For ever, so that a rewind never has all WAL that it needs."""
+    """Write WAL until cancelled, so that a rewind never copies all the WAL that recovery needs."""
     session = await member.connect(synchronous_commit="local")
     try:
         while True:
@@ -87,38 +87,38 @@ async def _received(member: Member, end: int) -> bool:
     return bool(await member.value(f"SELECT pg_last_wal_receive_lsn() - '0/0' >= {end}"))
 
 
-async def test_a_former_primary_that_recovers_for_long_vouches_for_nothing(box: Box) -> None:
-    one, two, lease = await _parted(box)
+async def test_former_primary_in_long_recovery_confirms_no_writes(box: Box) -> None:
+    one, two, lease = await _diverged_pair(box)
     start = asyncio.create_task(one.server.lifecycle.start_standby(None))
     await eventually(lambda: one.children("startup"), "it recovers")
     (startup,) = one.children("startup")
     os.kill(startup, signal.SIGSTOP)
     assert await one.server.queries.status() is None
-    assert not await _looks(one, two, lease, within=5)
+    assert not await _poll_until_attached(one, two, lease, within=5)
     os.kill(startup, signal.SIGCONT)
     await start
     record = await two.server.quorum.write_record()
     for _ in range(20):
         assert await two.server.quorum.flushed_by(record, [one.name], fork=lease.lineage[0].lsn) == [], (
-            "it has none of it"
+            "the former primary has no WAL of the new timeline"
         )
         await asyncio.sleep(0.1)
 
 
-async def test_a_rewound_one_gets_the_wal_that_it_lacks(box: Box) -> None:
-    one, two, lease = await _parted(box)
+async def test_rewound_standby_streams_its_missing_wal(box: Box) -> None:
+    one, two, lease = await _diverged_pair(box)
     writer = asyncio.create_task(_write(two))
     assert (await one.server.cloning.rewind(one.upstream(two))).done
     writer.cancel()
     with pytest.raises(Unavailable, match="still starting"):
         await one.server.lifecycle.start_standby(None, timeout=3)
-    assert await _looks(one, two, lease, within=20)
+    assert await _poll_until_attached(one, two, lease, within=20)
     await streaming(two, one)
     await eventually(one.server.queries.status, "it is consistent")
 
 
-async def _both_words(member: Member) -> tuple[WalPosition, WalPosition | None]:
-    """How far its WAL reaches after a start without upstream: by its own word, and by the files alone."""
+async def _reported_and_scanned_end(member: Member) -> tuple[WalPosition, WalPosition | None]:
+    """Restart without an upstream. Return the end of WAL as the server reports it and as read from the files."""
     assert await member.server.lifecycle.stop("fast")
     await member.server.lifecycle.start_standby(None)
     reported = await member.server.following.vote_position()
@@ -127,7 +127,7 @@ async def _both_words(member: Member) -> tuple[WalPosition, WalPosition | None]:
     return reported, await member.server.waldump.find_end_of_wal(segment)
 
 
-async def test_the_end_of_the_wal_is_found_as_recovery_finds_it(box: Box) -> None:
+async def test_end_of_wal_from_files_matches_recovery(box: Box) -> None:
     one = await box.primary()
     two = await box.standby(2, one)
     for write in (
@@ -139,17 +139,17 @@ async def test_the_end_of_the_wal_is_found_as_recovery_finds_it(box: Box) -> Non
         # The flush position can be a page boundary inside a later record, which recovery does not count.
         flushed = int(str(await one.value("SELECT (pg_current_wal_flush_lsn() - '0/0')::bigint")))
         await eventually(lambda flushed=flushed: _received(two, flushed), "it arrived")
-        reported, found = await _both_words(two)
+        reported, found = await _reported_and_scanned_end(two)
         assert reported == found, write
         assert reported.lsn >= end
-        await two.sql("CHECKPOINT")  # old files become the next ones, with their old pages
+        await two.sql("CHECKPOINT")  # recycles old segments, which keep their stale pages
         await two.server.following.attach(two.upstream(one))
         await streaming(one, two)
     await dies_in_the_middle_of_a_record(one, two)
-    reported, found = await _both_words(two)
+    reported, found = await _reported_and_scanned_end(two)
     assert reported == found
     await two.server.promotion.promote(TIMELINE)
     await two.sql("CREATE TABLE there (i int)", synchronous_commit="local")
-    reported, found = await _both_words(two)
+    reported, found = await _reported_and_scanned_end(two)
     assert reported == found
     assert reported.timeline == TIMELINE

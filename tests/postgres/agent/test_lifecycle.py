@@ -1,4 +1,4 @@
-"""A server is made, configured, started, stopped and looked at."""
+"""Test how the agent initializes, configures, starts, stops and probes a server."""
 
 from __future__ import annotations
 
@@ -46,30 +46,30 @@ async def test_initdb_makes_a_database_and_bootstrap_can_be_repeated(box: Box) -
     assert await one.value("SELECT pg_get_userbyid(datdba) FROM pg_database WHERE datname = 'app'") == "owner"
     superusers = await one.sql("SELECT rolname FROM pg_roles WHERE rolsuper")
     assert [r["rolname"] for r in superusers] == ["postgres"]
-    rights = "SELECT has_table_privilege('matriarch_backup', 'pg_authid', 'SELECT')"
-    assert await one.value(rights) is True
+    can_read = "SELECT has_table_privilege('matriarch_backup', 'pg_authid', 'SELECT')"
+    assert await one.value(can_read) is True
     with pytest.raises(subprocess.CalledProcessError):
-        _login(one, "postgres", "root", "app")  # nobody asked for superuser access
+        _login(one, "postgres", "root", "app")  # superuser access is not enabled
     assert await one.server.lifecycle.configure(replace(one.settings, superuser_access=True))
-    await eventually(lambda: _can_login(one, "postgres", "root"), "the superuser's password counts")
+    await eventually(lambda: _can_login(one, "postgres", "root"), "the superuser can log in")
     await one.server.bootstrap.bootstrap_sql("app", "owner", "new", None)
     assert _login(one, "owner", "new", "app") == "owner"
     with pytest.raises(subprocess.CalledProcessError):
         _login(one, "postgres", "root", "app")
 
 
-async def test_a_database_that_was_renamed_does_not_come_back_empty(box: Box) -> None:
+async def test_renamed_database_is_not_recreated(box: Box) -> None:
     one = box.member(1, standby_names="")
     await one.server.datadir.initdb()
     await one.server.lifecycle.start_primary()
-    await one.sql("CREATE ROLE app LOGIN", database="postgres")  # and there the first leadership ended
+    await one.sql("CREATE ROLE app LOGIN", database="postgres")  # as if the first bootstrap was interrupted here
     await one.server.bootstrap.bootstrap_sql("app", "app", PASSWORD, None)
     await one.sql("ALTER DATABASE app RENAME TO shop", database="postgres")
-    for opened in (True, False):  # False also where data was restored, or taken over by force
+    for opened in (True, False):  # also False after a restore or a forced takeover
         await one.server.bootstrap.bootstrap_sql("app", "app", f"{PASSWORD}{opened}", None, opened=opened)
         assert await _databases(one) == {"postgres", "shop"}
         assert _login(one, "app", f"{PASSWORD}{opened}", "shop") == "app"
-    # A copy for which another name was asked, or a cluster that was deleted and made again with another one.
+    # A copy or a recreated cluster may specify a different database name.
     await one.server.bootstrap.bootstrap_sql("other", "app", PASSWORD, None, opened=True)
     assert await _databases(one) == {"postgres", "shop", "other"}
     await one.sql("COMMENT ON ROLE matriarch_backup IS NULL", database="postgres")  # as an earlier release left it
@@ -77,8 +77,8 @@ async def test_a_database_that_was_renamed_does_not_come_back_empty(box: Box) ->
     assert await _databases(one) == {"postgres", "shop", "other"}
 
 
-async def test_what_an_owner_sets_for_his_database_is_not_for_our_sessions(box: Box) -> None:
-    """Every new primary would fail to bring roles and rights up to date, again and again."""
+async def test_database_settings_of_owner_do_not_affect_agent_sessions(box: Box) -> None:
+    """Otherwise every new primary would repeatedly fail to update roles and privileges."""
     one = await box.primary()
     for setting in ("role = app", "local_preload_libraries = nowhere", "idle_session_timeout = 1"):
         session = await one.connect(database="postgres")
@@ -97,7 +97,7 @@ async def _databases(member: Member) -> set[str]:
     return {row[0] for row in rows}
 
 
-async def test_nothing_on_the_disk_weakens_the_rule_for_commits(box: Box) -> None:
+async def test_files_on_disk_cannot_weaken_commit_durability(box: Box) -> None:
     one = await box.primary(names=UNSATISFIABLE)
     with pytest.raises(asyncpg.PostgresError):
         await one.sql("ALTER SYSTEM SET synchronous_standby_names = ''")
@@ -111,9 +111,9 @@ async def test_nothing_on_the_disk_weakens_the_rule_for_commits(box: Box) -> Non
 
 async def test_settings_are_reloaded_or_wait_for_a_restart(box: Box) -> None:
     one = await box.primary()
-    wanted = replace(one.settings, parameters={**one.settings.parameters, "work_mem": "5MB", "max_connections": "60"})
-    assert await one.server.lifecycle.configure(wanted)
-    assert not await one.server.lifecycle.configure(wanted)
+    desired = replace(one.settings, parameters={**one.settings.parameters, "work_mem": "5MB", "max_connections": "60"})
+    assert await one.server.lifecycle.configure(desired)
+    assert not await one.server.lifecycle.configure(desired)
     await eventually(lambda: _shows(one, "work_mem", "5MB"), "the new value")
 
     async def waits() -> bool:
@@ -130,23 +130,23 @@ async def test_settings_are_reloaded_or_wait_for_a_restart(box: Box) -> None:
 
 
 @pytest.mark.parametrize("value", ["0", "1kB", "-1"])
-async def test_a_size_that_postgres_chooses_itself_asks_for_one_restart_at_most(box: Box, value: str) -> None:
-    """At its start it puts what it chose in place of the file's 0, and at a reload finds that they differ."""
+async def test_auto_tuned_size_needs_at_most_one_restart(box: Box, value: str) -> None:
+    """PostgreSQL replaces a configured 0 with its own value at startup, and sees a difference at each reload."""
     names = ("wal_buffers",) if value == "-1" else ("transaction_buffers", "subtransaction_buffers")
     one = await box.primary(parameters={"shared_buffers": "16MB", **dict.fromkeys(names, value)})
-    wanted = replace(one.settings, parameters={**one.settings.parameters, "work_mem": "5MB"})
-    assert await one.server.lifecycle.configure(wanted)
+    desired = replace(one.settings, parameters={**one.settings.parameters, "work_mem": "5MB"})
+    assert await one.server.lifecycle.configure(desired)
     await eventually(lambda: _shows(one, "work_mem", "5MB"), "the new value")
     status = await one.server.queries.status()
     assert status is not None
-    assert status.pending_restart == {}, "or it would be restarted again and again"
-    wanted = replace(wanted, parameters={**wanted.parameters, **dict.fromkeys(names, "256kB")})
-    assert await one.server.lifecycle.configure(wanted)
-    await eventually(lambda: _pending(one, "256kB", names[0]), "another value is worth a restart")
+    assert status.pending_restart == {}, "this would cause a restart loop"
+    desired = replace(desired, parameters={**desired.parameters, **dict.fromkeys(names, "256kB")})
+    assert await one.server.lifecycle.configure(desired)
+    await eventually(lambda: _pending(one, "256kB", names[0]), "a changed value needs a restart")
 
 
-async def test_a_standby_keeps_what_its_primary_has_until_that_has_less(box: Box) -> None:
-    """With less than the primary, replay pauses (L12): raised on standbys first, lowered on the primary first."""
+async def test_standby_lowers_limits_only_after_primary(box: Box) -> None:
+    """A standby with lower limits pauses replay (L12). Raise them on standbys first, and lower them there last."""
     one = await box.primary(parameters={"max_connections": "50"})
     two = await box.standby(2, one, parameters={"max_connections": "20"})
     assert await two.value("SHOW max_connections") == "50"
@@ -160,20 +160,20 @@ async def test_a_standby_keeps_what_its_primary_has_until_that_has_less(box: Box
     lowered = {"max_connections": "30"}
     await two.server.lifecycle.configure(replace(two.settings, parameters=lowered))
     await eventually(lambda: _pending(two, "50"), "as low as the primary allows")
-    assert two.server.handle.limits_raised  # so the agent writes it again, until the primary has less
+    assert two.server.handle.limits_raised  # the agent keeps reconfiguring until the primary lowers its limit
     await one.server.lifecycle.configure(replace(one.settings, parameters=lowered))
     assert await one.server.lifecycle.stop("fast")
     await one.server.lifecycle.start_primary()
     await streaming(one, two)
     lsn = await one.server.quorum.write_record()
     await one.server.quorum.confirm_flushed(lsn, [two.name], 1)
-    await eventually(lambda: _replayed(two, lsn), "replay goes on")
+    await eventually(lambda: _replayed(two, lsn), "replay continues")
     await two.server.lifecycle.configure(replace(two.settings, parameters=lowered))
-    await eventually(lambda: _pending(two, "30"), "the primary has less now")
+    await eventually(lambda: _pending(two, "30"), "the primary's lower limit applies")
     assert not two.server.handle.limits_raised
 
 
-async def test_a_hung_server_has_no_status_and_gets_it_back(box: Box) -> None:
+async def test_hung_server_has_no_status_and_stops_once_resumed(box: Box) -> None:
     one = await box.primary()
     pid = one.server.postmaster()
     assert pid is not None
@@ -187,14 +187,14 @@ async def test_a_hung_server_has_no_status_and_gets_it_back(box: Box) -> None:
         assert not await one.server.lifecycle.stop("fast", 0.3)
     for process in stopped:
         os.kill(process, signal.SIGCONT)
-    await eventually(lambda: one.server.postmaster() is None, "the stop that was asked for")
+    await eventually(lambda: one.server.postmaster() is None, "the requested stop completes")
     assert await one.server.queries.status() is None
 
 
 async def test_a_stop_is_final_before_the_archiver_ends(
     box: Box, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
-    """Clients wait for a switchover, and nobody for one more command of the archiver."""
+    """Clients are waiting during a switchover, so it must not wait for another archive command."""
     slow = {"archive_mode": "on", "archive_command": f"test ! -e {tmp_path}/slow || sleep 60", "archive_timeout": "0"}
     monkeypatch.setattr(server_settings, "_ARCHIVE", {**server_settings._ARCHIVE, "on": slow})
     one = await box.primary(archive="on")
@@ -217,8 +217,8 @@ async def test_a_stop_is_final_before_the_archiver_ends(
     assert await one.value("SELECT n FROM t") == 1
 
 
-async def test_what_extensions_keep_is_written_after_the_data_is_final(box: Box) -> None:
-    """The postmaster writes the history of pg_stat_statements as it exits: one that is killed loses all of it."""
+async def test_final_stop_preserves_pg_stat_statements(box: Box) -> None:
+    """The postmaster saves pg_stat_statements as it exits, so killing it would lose all statistics."""
     parameters = {"shared_preload_libraries": "pg_stat_statements"}
     one = await box.primary(archive="ready", parameters=parameters)
     await one.sql("CREATE EXTENSION pg_stat_statements")
@@ -229,7 +229,7 @@ async def test_what_extensions_keep_is_written_after_the_data_is_final(box: Box)
     assert await one.value("SELECT count(*) FROM pg_stat_statements WHERE query LIKE '%AS remembered'") == 1
 
 
-async def test_a_new_agent_finds_the_server_that_runs(box: Box) -> None:
+async def test_restarted_agent_finds_running_server(box: Box) -> None:
     one = await box.primary()
     pid = one.server.postmaster()
     await one.restart_agent()
@@ -244,7 +244,7 @@ async def test_a_new_agent_finds_the_server_that_runs(box: Box) -> None:
     await one.server.lifecycle.start_primary()
 
 
-async def test_what_outlives_a_killed_postmaster_keeps_others_out(box: Box) -> None:
+async def test_orphaned_backend_blocks_start_but_stale_lock_files_do_not(box: Box) -> None:
     one = await box.primary()
     busy = await one.connect()
     pid = busy.get_server_pid()
@@ -259,15 +259,15 @@ async def test_what_outlives_a_killed_postmaster_keeps_others_out(box: Box) -> N
         await one.server.lifecycle.start_primary()
     os.kill(pid, signal.SIGKILL)
     await eventually(lambda: not processes.working_in(one.paths.pgdata), "nothing is left")
-    # in a container the pid in the lock files may be anybody's by now, also a thread's
+    # In a container, the PID in the lock files may have been reused by any process or thread.
     lock = one.paths.pgdata / "postmaster.pid"
-    socket = next(one.paths.socket_dir.glob(".s.PGSQL.*.lock"))  # outlives a container in its Pod, too
-    # PostgreSQL takes its parent's number for stale, and nobody else's.
-    with subprocess.Popen(["sleep", "60"]) as anybody:  # noqa: ASYNC220 - it begins at once
-        for left in (lock, socket):
-            left.write_text("\n".join([str(anybody.pid), *left.read_text().splitlines()[1:]]) + "\n")
+    socket = next(one.paths.socket_dir.glob(".s.PGSQL.*.lock"))  # also survives a container restart
+    # PostgreSQL treats a live PID as stale only if it is its parent's.
+    with subprocess.Popen(["sleep", "60"]) as unrelated:  # noqa: ASYNC220 - returns immediately
+        for lock_file in (lock, socket):
+            lock_file.write_text("\n".join([str(unrelated.pid), *lock_file.read_text().splitlines()[1:]]) + "\n")
         await one.server.lifecycle.start_primary()
-        anybody.kill()
+        unrelated.kill()
     assert await one.value("SELECT 1") == 1
     busy.terminate()
 
@@ -281,7 +281,7 @@ async def test_a_release_that_may_lose_writes_is_refused(box: Box) -> None:
         await one.server.lifecycle.start_primary()
 
 
-async def test_clients_sessions_are_ended_and_the_agents_are_not(box: Box) -> None:
+async def test_ending_client_sessions_keeps_agent_sessions(box: Box) -> None:
     one = await box.primary()
     clients = [await one.connect() for _ in range(3)]
     await one.server.queries.status()
@@ -319,10 +319,10 @@ async def _shows(member: Member, name: str, value: str) -> bool:
     return await member.value("SELECT current_setting($1)", name) == value
 
 
-async def _pending(member: Member, wanted: str, name: str = "max_connections") -> bool:
+async def _pending(member: Member, desired: str, name: str = "max_connections") -> bool:
     status = await member.server.queries.status()
     waiting = status.pending_restart.get(name) if status is not None else None
-    return waiting is not None and waiting.wanted == wanted
+    return waiting is not None and waiting.wanted == desired
 
 
 async def _replayed(member: Member, lsn: int) -> bool:
@@ -330,16 +330,16 @@ async def _replayed(member: Member, lsn: int) -> bool:
     return status is not None and status.replayed_lsn >= lsn
 
 
-async def test_clients_that_come_during_a_stop_and_say_nothing_do_not_hold_it_up(box: Box) -> None:
+async def test_silent_connections_do_not_delay_a_stop(box: Box) -> None:
     one = await box.primary()
     (checkpointer,) = one.children("checkpointer")
-    os.kill(checkpointer, signal.SIGSTOP)  # the stop waits for it, and PostgreSQL answers whoever comes
+    os.kill(checkpointer, signal.SIGSTOP)  # holds up the stop while PostgreSQL still accepts connections
     stop = asyncio.create_task(one.server.lifecycle.stop("fast", timeout=30))
     late: list[asyncio.StreamWriter] = []
     try:
         await eventually(lambda: one.children("walwriter") == [], "the stop is under way")
         late += [(await asyncio.open_connection(one.address, one.settings.port))[1] for _ in range(3)]
-        await asyncio.sleep(0.2)  # each has a process that waits for its first word, for a minute
+        await asyncio.sleep(0.2)  # each backend waits up to a minute for a startup packet
         assert not stop.done()
     finally:
         os.kill(checkpointer, signal.SIGCONT)
@@ -353,7 +353,7 @@ async def test_clients_that_come_during_a_stop_and_say_nothing_do_not_hold_it_up
     assert control.state == "shut down"
 
 
-async def test_a_stop_waits_for_the_heir_and_not_for_a_replica_that_hangs(box: Box) -> None:
+async def test_stop_waits_for_switchover_target_but_not_for_hung_replica(box: Box) -> None:
     one = await box.primary()
     two = await box.standby(2, one)
     three = await box.standby(3, one)
@@ -371,16 +371,16 @@ async def test_a_stop_waits_for_the_heir_and_not_for_a_replica_that_hangs(box: B
     control = await one.server.datadir.control_data()
     assert control is not None
     assert control.state == "shut down"
-    await eventually(lambda: _replayed(two, control.checkpoint + 1), "the heir has the last record")
+    await eventually(lambda: _replayed(two, control.checkpoint + 1), "the target has the last record")
 
 
 async def test_settings_are_not_lowered_below_what_the_data_holds(box: Box) -> None:
-    """PostgreSQL would end at each start: on a primary one failover after the other, with the same end."""
+    """Otherwise PostgreSQL would exit at every start, and so would each new primary after a failover."""
     one = await box.primary(parameters={"max_prepared_transactions": "5"})
     await one.server.slots.ensure_slots({f"matriarch_{i}": None for i in (2, 3, 4)})
     session = await one.connect()
     await session.execute("BEGIN; CREATE TABLE t (i int); PREPARE TRANSACTION 'left'")
-    for i in range(4):  # as four subscriptions have
+    for i in range(4):  # simulates four subscriptions
         await session.execute(
             f"SELECT pg_replication_origin_create('o{i}'), pg_replication_origin_advance('o{i}', '0/1')"
         )
@@ -390,16 +390,16 @@ async def test_settings_are_not_lowered_below_what_the_data_holds(box: Box) -> N
     await session.execute("BEGIN; CREATE TABLE u (i int); PREPARE TRANSACTION 'in the WAL alone'")
     one.kill()
     await one.server.lifecycle.start_primary()
-    assert await _values(one) == ("5", "4")
+    assert await _limits(one) == ("5", "4")
     await one.server.lifecycle.configure(lowered)
-    await eventually(lambda: _pending(one, "2", "max_prepared_transactions"), "it is known now how many there are")
+    await eventually(lambda: _pending(one, "2", "max_prepared_transactions"), "prepared transactions are counted")
     assert await one.server.lifecycle.stop("fast")
     await one.server.lifecycle.start_primary()
-    assert await _values(one) == ("2", "4")
+    assert await _limits(one) == ("2", "4")
     await one.server.lifecycle.configure(lowered)
     status = await one.server.queries.status()
     assert status is not None
-    assert status.pending_restart == {}, "or it would be restarted again and again"
+    assert status.pending_restart == {}, "this would cause a restart loop"
     assert one.server.handle.limits_raised
     for name in ("left", "in the WAL alone"):
         await one.sql(f"ROLLBACK PREPARED '{name}'")
@@ -411,15 +411,15 @@ async def test_settings_are_not_lowered_below_what_the_data_holds(box: Box) -> N
     await eventually(lambda: _pending(one, "0", "max_prepared_transactions"), "nothing is left")
     assert await one.server.lifecycle.stop("fast")
     await one.server.lifecycle.start_primary()
-    assert await _values(one) == ("0", "1")
+    assert await _limits(one) == ("0", "1")
 
 
-async def _values(member: Member) -> tuple[object, object]:
+async def _limits(member: Member) -> tuple[object, object]:
     return await member.value("SHOW max_prepared_transactions"), await member.value("SHOW max_replication_slots")
 
 
-async def test_a_trigger_for_logins_holds_up_none_of_our_own_sessions(box: Box) -> None:
-    """One that fails would be a primary that hangs, to the agent of each that is elected."""
+async def test_login_trigger_does_not_block_operator_sessions(box: Box) -> None:
+    """Otherwise a failing trigger would make every elected primary appear hung to its agent."""
     one = await box.primary()
     session = await one.connect(database="postgres")
     await session.execute("""

@@ -1,7 +1,8 @@
-"""Standbys that start while a transaction with more than 64 subtransactions runs take no connections before its end.
+"""Test standbys that start during a transaction with more than 64 subtransactions.
 
-PostgreSQL tells a standby of that many in later WAL only, which it must get from a primary; and nobody can ask such a
-standby how far its own WAL reaches. The instances are those of `test_cascading.py`, none of which cascades here.
+Such a standby accepts no connections until the transaction ends. It learns about that only from later WAL, which it
+must get from a primary, and until then it cannot be queried for its end of WAL. The instances are those of
+`test_cascading.py`, with cascading disabled.
 """
 
 from __future__ import annotations
@@ -19,7 +20,7 @@ SAVEPOINTS = 70
 
 
 async def _begin(one: Member, *standbys: Member) -> asyncpg.Connection[asyncpg.Record]:
-    """Such a transaction, in the WAL from which the next start of each of them begins."""
+    """Open a transaction with overflowed subtransactions that spans each member's latest checkpoint."""
     session = await one.connect()
     await session.execute("BEGIN")
     for number in range(SAVEPOINTS):
@@ -31,7 +32,7 @@ async def _begin(one: Member, *standbys: Member) -> asyncpg.Connection[asyncpg.R
         async def replayed(m: Member = member) -> bool:
             return bool(await m.value("SELECT pg_last_wal_replay_lsn() >= $1::text::pg_lsn", end))
 
-        await eventually(replayed, "the checkpoint is there")
+        await eventually(replayed, "the checkpoint is replayed")
         await member.sql("CHECKPOINT")
     return session
 
@@ -53,11 +54,11 @@ async def test_a_replica_follows_before_it_takes_connections(sites: list[Site]) 
         await two.count()
     await session.execute("COMMIT")
     await session.close()
-    await one.member.sql("CHECKPOINT")  # or some seconds later by itself
+    await one.member.sql("CHECKPOINT")  # avoids waiting several seconds for PostgreSQL
     await two.counts(SAVEPOINTS + 3)
 
 
-async def test_after_a_power_loss_the_voters_come_back(sites: list[Site]) -> None:  # noqa: F811
+async def test_voters_rejoin_after_power_loss(sites: list[Site]) -> None:  # noqa: F811
     one = sites[0]
     for site in sites:
         cascade(site, wanted=False, number=1)

@@ -1,4 +1,4 @@
-"""Two sites as their agents drive them: copied, demoted, promoted by the token, and back; with crashes in between."""
+"""Test demotion and promotion between two sites that run real agents, including crashes between the steps."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ pytestmark = pytest.mark.timeout(240)
 
 @pytest.fixture
 async def sites(box: Box, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[tuple[Site, Site]]:
-    """`home` leads, `away` has just been created and copies it."""
+    """Yield the primary site `home` and its newly cloned replica site `away`."""
     async with two_sites(box, monkeypatch) as (home, away):
         await home.start()
         await home.leads()
@@ -31,7 +31,7 @@ async def sites(box: Box, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[tupl
 
 
 @pytest.mark.core
-async def test_the_role_moves_by_a_token_and_back(sites: tuple[Site, Site]) -> None:
+async def test_token_moves_primary_role_to_other_site_and_back(sites: tuple[Site, Site]) -> None:
     home, away = sites
     await home.member.sql("INSERT INTO t VALUES (1)")
     await away.counts(1)
@@ -48,16 +48,16 @@ async def test_the_role_moves_by_a_token_and_back(sites: tuple[Site, Site]) -> N
         await old.follows()
         await old.counts(rows)
         timeline = new.api.state.timeline
-        await eventually(lambda o=old, t=timeline: o.api.state.timeline == t, "the line is recorded", within=20)
+        await eventually(lambda o=old, t=timeline: o.api.state.timeline == t, "the timeline is recorded", within=20)
 
 
-async def test_a_token_is_refused_waits_and_is_used_once(sites: tuple[Site, Site]) -> None:
+async def test_promotion_requires_a_token_that_is_valid_only_once(sites: tuple[Site, Site]) -> None:
     home, away = sites
     away.wish(enabled=False)
     await eventually(lambda: away.instance.report.site.get("promotion") == "refuse", "refused without a token")
     assert "needs replica.promotionToken" in away.instance.report.site["message"]
     await home.member.sql("INSERT INTO t VALUES (1)")
-    await away.counts(1)  # it follows on
+    await away.counts(1)  # replication continues
     await away.member.server.following.cut_stream()
     away.instance.standby.following = None
     home.wish(enabled=True)
@@ -78,7 +78,9 @@ async def test_a_token_is_refused_waits_and_is_used_once(sites: tuple[Site, Site
 
 
 @pytest.mark.parametrize("lost", [False, True])
-async def test_crashes_around_both_swaps(sites: tuple[Site, Site], *, lost: bool) -> None:
+async def test_role_change_survives_crashes_after_demotion_and_promotion(
+    sites: tuple[Site, Site], *, lost: bool
+) -> None:
     home, away = sites
     home.api.lose = away.api.lose = int(lost)
     home.wish(enabled=True)
@@ -96,8 +98,8 @@ async def test_crashes_around_both_swaps(sites: tuple[Site, Site], *, lost: bool
     assert home.instance.server_role == "standby"
 
 
-async def moved(home: Site, away: Site) -> dict[str, Any]:
-    """The role, by a token; the copy of the Lease that `away` had before."""
+async def switch_sites(home: Site, away: Site) -> dict[str, Any]:
+    """Move the primary role to `away` with a token. Return the Lease that `away` had cached before."""
     home.wish(enabled=True)
     token = await home.demoted()
     before = away.files.lease()
@@ -108,23 +110,25 @@ async def moved(home: Site, away: Site) -> dict[str, Any]:
     return before
 
 
-async def started_by(before: dict[str, Any], site: Site) -> None:
-    """Killed, and started by that copy of the Lease, for the API server is away."""
+async def restart_from_cached_lease(before: dict[str, Any], site: Site) -> None:
+    """Kill the instance and restart it from the cached Lease `before`, with the API server unavailable."""
     await site.crash()
     site.files.write_lease(before)
     site.api.away = True
     await site.start()
 
 
-async def test_a_primary_that_starts_as_a_standby_by_an_old_copy_leads_again(sites: tuple[Site, Site]) -> None:
-    """Killed before its promotion was on the volume too, and started while the API server is away: the copy says that
-    this is a replica cluster. What the Lease says later makes it the primary that it was."""
+async def test_primary_started_as_standby_from_stale_lease_becomes_primary_again(sites: tuple[Site, Site]) -> None:
+    """The instance is killed before its promotion is cached on the volume, and restarts without the API server.
+
+    The cached Lease still describes a replica cluster. The current Lease later restores the primary role.
+    """
     home, away = sites
-    before = await moved(home, away)
+    before = await switch_sites(home, away)
     await away.member.sql("INSERT INTO t VALUES (1)")
     timeline = away.api.state.timeline
     epoch = away.api.state.epoch
-    await started_by(before, away)
+    await restart_from_cached_lease(before, away)
     await eventually(lambda: away.instance.server_role == "standby", "it runs as a standby", within=30)
     away.api.away = False
     await away.leads()
@@ -135,24 +139,26 @@ async def test_a_primary_that_starts_as_a_standby_by_an_old_copy_leads_again(sit
     await home.counts(1)
 
 
-async def test_nothing_is_rewound_by_an_old_copy_of_the_lease(sites: tuple[Site, Site]) -> None:
-    """The source was promoted by force meanwhile, so that its line left that of the primary which the copy forgot."""
+async def test_stale_cached_lease_never_causes_a_rewind(sites: tuple[Site, Site]) -> None:
+    """The source was force-promoted meanwhile, so it diverged from a primary that the cached Lease does not record."""
     home, away = sites
-    before = await moved(home, away)
+    before = await switch_sites(home, away)
     await home.follows()
     home.wish(enabled=False, forced=True)
     await home.leads()
     await home.member.sql("INSERT INTO t VALUES (7), (8)")
     await away.member.sql("INSERT INTO t VALUES (2), (3), (4)")  # acknowledged by the primary of its own Lease
-    await started_by(before, away)
-    said = "cannot justify a rewind or re-clone"
-    await eventually(lambda: said in away.instance.report.site.get("problem", ""), "it says why it waits", within=40)
+    await restart_from_cached_lease(before, away)
+    expected = "cannot justify a rewind or re-clone"
+    await eventually(
+        lambda: expected in away.instance.report.site.get("problem", ""), "the reason is reported", within=40
+    )
     away.api.away = False
     await away.leads()
     await away.counts(3)
 
 
-async def test_force_parts_the_sites_and_the_old_one_keeps_what_it_acknowledged(sites: tuple[Site, Site]) -> None:
+async def test_old_primary_keeps_acknowledged_writes_after_forced_promotion(sites: tuple[Site, Site]) -> None:
     home, away = sites
     away.wish(enabled=False, forced=True)
     await away.leads()
@@ -163,12 +169,14 @@ async def test_force_parts_the_sites_and_the_old_one_keeps_what_it_acknowledged(
     await home.member.sql("INSERT INTO t VALUES (2), (3)")
     home.wish(enabled=True)
     await home.demoted()
-    said = "lacks its last writes"
-    await eventually(lambda: said in home.instance.report.site.get("problem", ""), "it says what it has", within=40)
+    expected = "lacks its last writes"
+    await eventually(
+        lambda: expected in home.instance.report.site.get("problem", ""), "divergence is reported", within=40
+    )
     assert await home.count() == 2
 
 
-async def test_a_source_that_is_another_database_stops_nothing(sites: tuple[Site, Site], box: Box) -> None:
+async def test_demotion_is_refused_if_source_is_another_database(sites: tuple[Site, Site], box: Box) -> None:
     home, _ = sites
     other = box.member(3)
     await other.server.datadir.initdb()
@@ -181,21 +189,21 @@ async def test_a_source_that_is_another_database_stops_nothing(sites: tuple[Site
     await home.member.sql("INSERT INTO t VALUES (1)")
 
 
-async def _third(two: Site, box: Box) -> Site:
-    """Another instance at the second site."""
+async def _start_third(two: Site, box: Box) -> Site:
+    """Start another instance at the replica site."""
     three = Site(box.member(3), two.api, two.replica, two.cluster)
     mount(three.member, box.ca)
     await two.crash()
-    await two.start()  # with both in its configuration
+    await two.start()  # so that its configuration lists both instances
     await two.follows()
     await three.start()
     return three
 
 
-async def test_the_other_instances_cascade_and_take_the_place(sites: tuple[Site, Site], box: Box) -> None:
-    """A second instance joins the site; the designated primary is lost; it comes back; the place is moved; promoted."""
+async def test_cascading_instance_takes_over_as_designated_primary(sites: tuple[Site, Site], box: Box) -> None:
+    """Add a second instance, fail over to it, restart the first, switch back, and promote the site."""
     home, two = sites
-    three = await _third(two, box)
+    three = await _start_third(two, box)
     await home.member.sql("INSERT INTO t VALUES (1)")
     await three.counts(1)
 
@@ -208,7 +216,7 @@ async def test_the_other_instances_cascade_and_take_the_place(sites: tuple[Site,
     assert len(await home.member.server.queries.replication()) == 1
 
     await two.crash()
-    await eventually(lambda: three.api.state.holder == three.instance.me, "it takes the place", within=30)
+    await eventually(lambda: three.api.state.holder == three.instance.me, "the third takes over", within=30)
     await three.follows()
     await home.member.sql("INSERT INTO t VALUES (2)")
     await three.counts(2)
@@ -218,10 +226,10 @@ async def test_the_other_instances_cascade_and_take_the_place(sites: tuple[Site,
     assert len(await home.member.server.queries.replication()) == 1
     await eventually(lambda: _streams_from(three, two), "the other one cascades", within=30)
 
-    next_one = await role_changes.check_designation_target(three.instance, two.member.instance)
-    await role_changes.designate(three.instance, next_one)
+    target = await role_changes.check_designation_target(three.instance, two.member.instance)
+    await role_changes.designate(three.instance, target)
     await two.follows()
-    await eventually(lambda: _streams_from(two, three), "the places are exchanged", within=30)
+    await eventually(lambda: _streams_from(two, three), "the roles are swapped", within=30)
     await home.member.sql("INSERT INTO t VALUES (3)")
     await three.counts(3)
     assert two.api.state.claimed == 1
@@ -239,27 +247,27 @@ async def test_the_other_instances_cascade_and_take_the_place(sites: tuple[Site,
     await home.counts(4)
 
 
-async def test_a_source_that_has_more_connections_now_is_followed_on(
+async def test_replicas_restart_when_source_raises_max_connections(
     sites: tuple[Site, Site], box: Box, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Replay pauses at a standby that has less than its primary, and goes on after a restart alone."""
+    """A standby with a lower limit than its primary pauses replay, and only a restart resumes it."""
     monkeypatch.setattr(replica_repair, "PAUSED_FOR", 3 * replica_repair.SECOND)
     home, two = sites
-    three = await _third(two, box)
+    three = await _start_third(two, box)
     await eventually(lambda: _streams_from(two, three), "the third follows the second", within=30)
 
     started = await two.member.value("SELECT pg_postmaster_start_time()")
     await two.member.sql("SELECT pg_wal_replay_pause()")
     await home.member.sql("INSERT INTO t VALUES (1)")
     await asyncio.sleep(4)
-    assert await two.member.value("SELECT pg_is_wal_replay_paused()"), "who paused it on purpose is left alone"
+    assert await two.member.value("SELECT pg_is_wal_replay_paused()"), "a manual pause must be kept"
     assert await two.member.value("SELECT pg_postmaster_start_time()") == started
     await two.member.sql("SELECT pg_wal_replay_resume()")
     await two.counts(1)
 
     await home.crash()
-    own = home.member.settings
-    home.member.settings = replace(own, parameters={**own.parameters, "max_connections": "150"})
+    settings = home.member.settings
+    home.member.settings = replace(settings, parameters={**settings.parameters, "max_connections": "150"})
     await home.start()
     await home.leads()
     await home.member.sql("INSERT INTO t VALUES (2)")
@@ -276,16 +284,16 @@ async def test_no_instance_keeps_wal_that_the_designated_primary_has(
 ) -> None:
     monkeypatch.setattr(follow, "SLOTS_EVERY", follow.SECOND)
     home, two = sites
-    three = await _third(two, box)
+    three = await _start_third(two, box)
     await eventually(lambda: _streams_from(two, three), "the third follows the second", within=30)
-    assert not await _copies_slots(three), "there are none"
+    assert not await _copies_slots(three), "a replica cluster has no logical slots"
     written = await home.member.server.quorum.write_record()
 
-    async def moves() -> bool:
+    async def slot_advanced() -> bool:
         kept = {s.name: s.restart_lsn for s in await three.member.server.slots.member_slots()}
         return (kept.get(two.member.slot) or 0) >= written
 
-    await eventually(moves, "its slot for the second moves", within=15)
+    await eventually(slot_advanced, "the slot for the second instance advances", within=15)
 
 
 async def _copies_slots(site: Site) -> bool:

@@ -1,6 +1,6 @@
-"""Another site that follows its source's WAL archive: from a backup there, over failovers, to its promotion.
+"""Test a replica cluster that follows its source's WAL archive, from a backup through failovers to promotion.
 
-Everything is real but the API server: agents' loops, PostgreSQL, archivers, an S3 server.
+Only the API server is faked. The agents' loops, PostgreSQL, the archivers and the S3 server are real.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ __all__ = ["far", "s3server", "short_folder", "tools"]
 pytestmark = [pytest.mark.timeout(400), pytest.mark.usefixtures("tools")]
 
 
-async def test_from_the_archive_alone_to_a_forced_promotion(far: Far) -> None:
+async def test_archive_only_replica_follows_and_can_be_force_promoted(far: Far) -> None:
     home = far.home
     away = far.away
     await far.writes(1)
@@ -37,7 +37,7 @@ async def test_from_the_archive_alone_to_a_forced_promotion(far: Far) -> None:
     await far.writes(3)
     await far.brings(3)
 
-    # The source goes on with a timeline that is not the next one, from the middle of a segment.
+    # The source switches timeline in the middle of a segment, and skips timeline numbers.
     await far.writes(0, finished=False)
     home.wish(enabled=True)
     await home.demoted()
@@ -47,9 +47,9 @@ async def test_from_the_archive_alone_to_a_forced_promotion(far: Far) -> None:
     assert timeline > 2
     await far.writes(4)
     await far.brings(5)
-    await eventually(lambda: away.api.state.timeline == timeline, "the line is recorded", within=30)
+    await eventually(lambda: away.api.state.timeline == timeline, "the timeline is recorded", within=30)
 
-    # And is gone, with everything that it finished in the archive.
+    # The source is lost after it has archived all its complete segments.
     await far.writes(5)
     newest = await home.member.value("SELECT pg_walfile_name(pg_current_wal_lsn() - 16777216)")
     await eventually(lambda: newest in far.stored(), "the last segment is stored", within=60)
@@ -65,8 +65,8 @@ async def test_from_the_archive_alone_to_a_forced_promotion(far: Far) -> None:
     assert far.stored() == before, "nothing is written to the source's folder"
 
 
-async def test_a_token_is_fulfilled_through_the_archive(far: Far) -> None:
-    """The record of the clean stop is in a segment that will never be full."""
+async def test_promotion_by_token_works_through_the_archive(far: Far) -> None:
+    """The shutdown checkpoint is in a segment that will never be full."""
     home = far.home
     away = far.away
     await far.writes(1)
@@ -85,8 +85,8 @@ async def test_a_token_is_fulfilled_through_the_archive(far: Far) -> None:
     await home.counts(3)
 
 
-async def test_the_archive_bridges_a_broken_line(far: Far) -> None:
-    """Longer than the source keeps its WAL for anybody."""
+async def test_archive_bridges_a_streaming_outage(far: Far) -> None:
+    """The outage outlasts the source's WAL retention."""
     home = far.home
     away = far.away
     await away.start()
@@ -95,7 +95,7 @@ async def test_the_archive_bridges_a_broken_line(far: Far) -> None:
     away.wish(host="127.0.0.99")
     await far.writes(1)
     await far.replays()
-    await eventually(lambda: "127.0.0.99" in away.instance.report.site["problem"], "it says whom it does not reach")
+    await eventually(lambda: "127.0.0.99" in away.instance.report.site["problem"], "the unreachable host is reported")
     for row in (2, 3, 4):
         await far.writes(row)
     await far.brings(4)
@@ -116,13 +116,13 @@ async def test_the_archive_bridges_a_broken_line(far: Far) -> None:
 
 
 def remove_wal(member: Member, before: str) -> None:
-    """As PostgreSQL does, which keeps more than a test writes."""
+    """Remove old segments by hand, because a test writes too little for PostgreSQL to recycle them."""
     for file in (member.paths.pgdata / "pg_wal").iterdir():
         if len(file.name) == 24 and file.name < before:
             file.unlink()
 
 
-async def test_what_is_wrong_with_the_archive_is_said(far: Far) -> None:
+async def test_wrong_archive_folder_and_missing_key_are_reported(far: Far) -> None:
     away = far.away
     await far.writes(1)
     await far.back_up()
@@ -135,7 +135,7 @@ async def test_what_is_wrong_with_the_archive_is_said(far: Far) -> None:
     away.wish(archive=good)
     await far.replays()
 
-    # The source gets another key, and its copy here is renewed later.
+    # The source's key is rotated before the replica site receives the new key.
     other = bytes(reversed(KEY.secret))
     (far.keys / "home" / "backup-key").write_bytes(other)
     await far.writes(2)
@@ -146,8 +146,8 @@ async def test_what_is_wrong_with_the_archive_is_said(far: Far) -> None:
 
 
 @pytest.mark.parametrize("appears", ["pgdata.new", "pgdata"])
-async def test_the_first_copy_is_broken_off(far: Far, appears: str) -> None:
-    """In its middle, and whole before the Lease says so."""
+async def test_initial_restore_recovers_from_a_crash(far: Far, appears: str) -> None:
+    """Crash during the restore, or after it but before the Lease records it."""
     away = far.away
     await far.writes(1)
     await far.back_up()
@@ -163,7 +163,7 @@ async def test_the_first_copy_is_broken_off(far: Far, appears: str) -> None:
     await far.replays()
 
 
-async def test_a_gap_is_named_and_a_new_copy_leads_over_it(far: Far) -> None:
+async def test_archive_gap_is_reported_and_fixed_by_restoring_newer_backup(far: Far) -> None:
     away = far.away
     await far.writes(1)
     await far.back_up()
@@ -181,14 +181,14 @@ async def test_a_gap_is_named_and_a_new_copy_leads_over_it(far: Far) -> None:
             far.store.delete(entry.key)
     await away.start()
     await eventually(
-        lambda: f"missing {lost}" in away.instance.report.site.get("problem", ""), "it is named", within=120
+        lambda: f"missing {lost}" in away.instance.report.site.get("problem", ""), "the gap is reported", within=120
     )
     assert not away.instance.report.site["replays"]
     assert await away.count() == 1
 
     await far.back_up()
     await away.crash()
-    shutil.rmtree(away.member.paths.pgdata)  # a new volume, as the message says
+    shutil.rmtree(away.member.paths.pgdata)  # replace the volume, as the message advises
     for file in away.files.folder.iterdir():
         file.unlink()
     await away.start()
@@ -196,8 +196,8 @@ async def test_a_gap_is_named_and_a_new_copy_leads_over_it(far: Far) -> None:
     await far.replays()
 
 
-async def test_another_instance_takes_the_place(far: Far, box: Box) -> None:
-    """One cascades from the designated primary, which is lost, and goes on by the archive itself."""
+async def test_cascading_instance_takes_over_archive_replay(far: Far, box: Box) -> None:
+    """When the designated primary is lost, the instance that cascaded from it reads the archive itself."""
     two = far.away
     await far.writes(1)
     await far.back_up()
@@ -212,7 +212,7 @@ async def test_another_instance_takes_the_place(far: Far, box: Box) -> None:
     await far.writes(2)
     await far.brings(2, three)
     await two.crash()
-    await eventually(lambda: three.api.state.holder == three.instance.me, "it takes the place", within=30)
+    await eventually(lambda: three.api.state.holder == three.instance.me, "the third takes over", within=30)
     await far.writes(3)
     await far.brings(3, three)
     await two.start()

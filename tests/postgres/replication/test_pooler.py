@@ -1,4 +1,4 @@
-"""PgBouncer of the image before real servers: what clients see while the primary changes."""
+"""Test what clients of the image's PgBouncer see while the primary changes, using real servers."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ INSERT = "INSERT INTO t SELECT coalesce(max(i), 0) + 1 FROM t"
 
 @dataclass
 class Writers:
-    """Clients that write all the time; every error is kept."""
+    """Clients that write continuously and record every error."""
 
     done: int = 0
     errors: list[str] = field(default_factory=list)
@@ -82,7 +82,7 @@ async def test_a_switchover_shows_no_error(pair: tuple[Member, Member], service:
     assert not pooler.gate.held
 
 
-async def test_a_pause_that_leads_to_nothing_ends_when_it_is_called_off(pooler: Pooler) -> None:
+async def test_resume_releases_paused_clients(pooler: Pooler) -> None:
     client = await pooler.connect()
     assert await pooler.gate.pause(1.0)
     waiting = asyncio.create_task(client.fetchval("SELECT 1"))
@@ -92,27 +92,27 @@ async def test_a_pause_that_leads_to_nothing_ends_when_it_is_called_off(pooler: 
     assert await asyncio.wait_for(waiting, 2.0) == 1
 
 
-async def test_a_primary_that_leaves_is_spared_logins(pooler: Pooler, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Each would prolong its stop. That the switchover is called off is heard all the same."""
-    looks: list[float] = []
+async def test_pooler_does_not_probe_a_stopping_primary(pooler: Pooler, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Each login would prolong the shutdown. The pooler must still notice a cancelled switchover."""
+    probes: list[float] = []
 
-    async def look(seconds: float) -> None:
-        looks.append(seconds)
+    async def probe(seconds: float) -> None:
+        probes.append(seconds)
         raise Unavailable("nobody")
 
     monkeypatch.setattr("matriarch.agent.pooler.gate.LATER", 600.0)
-    monkeypatch.setattr(pooler.gate._connector, "connect", look)
+    monkeypatch.setattr(pooler.gate._connector, "connect", probe)
     assert await pooler.gate.pause(1.0)
     await asyncio.sleep(0.3)
     pooler.gate.resume()
-    await eventually(lambda: not pooler.gate.held, "clients go on")
-    assert looks == []
+    await eventually(lambda: not pooler.gate.held, "clients are released")
+    assert probes == []
 
 
-async def test_the_successor_of_a_primary_that_never_ends_is_found(
+async def test_new_primary_is_found_even_if_old_one_never_stops(
     pair: tuple[Member, Member], service: Service, pooler: Pooler
 ) -> None:
-    """As when its disk hangs in the middle of the switchover: the sentinel stays."""
+    """If the old primary's disk hangs during a switchover, the sentinel connection stays open."""
     _, two = pair
     assert await pooler.gate.pause(1.0)
     await two.server.promotion.promote(2)
@@ -131,8 +131,8 @@ async def test_a_pause_waits_for_transactions_no_longer_than_its_limit(pooler: P
     assert await client.fetchval("SELECT count(*) FROM t") == 1
 
 
-async def test_a_switchover_that_is_called_off_ends_no_transaction(pair: tuple[Member, Member], pooler: Pooler) -> None:
-    """The write Service goes ahead to the heir, and comes back."""
+async def test_cancelled_switchover_aborts_no_transaction(pair: tuple[Member, Member], pooler: Pooler) -> None:
+    """The write Service is moved to the switchover target early, and then moved back."""
     one, two = pair
     client = await pooler.connect()
     await client.execute("BEGIN")
@@ -147,7 +147,7 @@ async def test_a_switchover_that_is_called_off_ends_no_transaction(pair: tuple[M
 
 @pytest.mark.parametrize("pooler", ["session"], indirect=True)
 async def test_idle_sessions_hold_up_a_pause(pooler: Pooler) -> None:
-    """Why a primary does not ask for one where sessions are pooled."""
+    """This is why the primary requests no pause in session pooling mode."""
     client = await pooler.connect()
     assert await client.fetchval("SELECT 1") == 1
     assert not await pooler.gate.pause(1.0)
@@ -171,7 +171,7 @@ async def test_a_switchover_ends_pooled_sessions_and_holds_new_ones(
     assert await (await again).fetchval("SELECT current_setting('cluster_name')") == "orders-2"
 
 
-async def test_a_hold_without_a_successor_has_an_end(
+async def test_hold_times_out_without_a_new_primary(
     pooler: Pooler, monkeypatch: pytest.MonkeyPatch, pair: tuple[Member, Member]
 ) -> None:
     monkeypatch.setattr("matriarch.agent.pooler.gate.HOLD", 0.5)
@@ -191,7 +191,7 @@ async def test_a_long_pause_leaves_time_for_the_successor(pooler: Pooler, monkey
 async def test_the_first_login_after_an_outage_succeeds(
     pooler: Pooler, monkeypatch: pytest.MonkeyPatch, pair: tuple[Member, Member], service: Service
 ) -> None:
-    """PgBouncer remembers for the connection that looks users up that it failed, and tells the next one who comes."""
+    """PgBouncer caches a failure of its `auth_query` connection and returns it to the next client."""
     monkeypatch.setattr("matriarch.agent.pooler.gate.HOLD", 0.3)
     await (await pooler.connect()).close()
     one, _ = pair
@@ -211,7 +211,7 @@ async def _idle(pooler: Pooler) -> bool:
     return any(server["state"] == "idle" for server in await pooler.servers())
 
 
-async def test_a_failover_cuts_off_who_waits_and_holds_the_rest(
+async def test_failover_disconnects_busy_clients_and_keeps_idle_ones(
     pair: tuple[Member, Member], service: Service, pooler: Pooler
 ) -> None:
     """The old primary is frozen: nothing closes its connections but the pooler."""
@@ -236,7 +236,7 @@ async def _active(member: Member) -> bool:
     )
 
 
-async def test_a_crash_is_ridden_out(pair: tuple[Member, Member], service: Service, pooler: Pooler) -> None:
+async def test_writes_resume_after_primary_crash(pair: tuple[Member, Member], service: Service, pooler: Pooler) -> None:
     one, two = pair
     writers = Writers()
     work = [asyncio.create_task(writers.run(pooler, n, reconnect=True)) for n in range(4)]
@@ -252,11 +252,11 @@ async def test_a_crash_is_ridden_out(pair: tuple[Member, Member], service: Servi
     writers.stop = True
     await asyncio.gather(*work)
     print(writers)
-    assert len(writers.errors) <= 8  # those whose answer was under way, and perhaps once more
-    assert await idle.fetchval("SELECT 1") == 1  # who did not ask for anything was not disconnected
+    assert len(writers.errors) <= 8  # each writer loses its in-flight statement, and perhaps one more
+    assert await idle.fetchval("SELECT 1") == 1  # idle clients stay connected
 
 
-async def test_the_console_says_no(pooler: Pooler) -> None:
+async def test_console_refuses_unknown_command(pooler: Pooler) -> None:
     with pytest.raises(Refused):
         await pooler.console.query("NONSENSE")
     assert (await pooler.console.query("SHOW STATE"))[0]["key"]
@@ -266,7 +266,7 @@ async def test_the_console_says_no(pooler: Pooler) -> None:
 async def pod(
     box: Box, pair: tuple[Member, Member], pg_rootfs: Rootfs, tmp_path: Path
 ) -> AsyncIterator[tuple[Service, subprocess.Popen[bytes]]]:
-    """The container as it is in its Pod: PID 1, uid 999, nothing writable but its folders, the API server away."""
+    """Run the container as in its Pod: PID 1, uid 999 and a read-only root. The API server is unavailable."""
     service = Service()
     await service.start("127.0.0.50", 5432)
     service.target = pair[0]
@@ -318,14 +318,14 @@ async def _ready() -> bool:
     try:
         reader, writer = await asyncio.open_connection("127.0.0.1", 7080)
         writer.write(b"GET /readyz HTTP/1.0\r\n\r\n")
-        said = await reader.readline()
+        status_line = await reader.readline()
         writer.close()
     except OSError:
         return False
-    return b" 200 " in said
+    return b" 200 " in status_line
 
 
-async def test_the_pod_pauses_at_an_agents_word_and_ends_in_order(
+async def test_pod_pauses_on_agent_request_and_shuts_down_gracefully(
     box: Box, pair: tuple[Member, Member], pod: tuple[Service, subprocess.Popen[bytes]]
 ) -> None:
     one, two = pair
@@ -343,7 +343,7 @@ async def test_the_pod_pauses_at_an_agents_word_and_ends_in_order(
         env=SimpleNamespace(cluster="orders", namespace="test"),
     )
     began = asyncio.get_running_loop().time()
-    await poolers.pause(agent)  # type: ignore[arg-type]  # all that it looks at
+    await poolers.pause(agent)  # type: ignore[arg-type]  # partial fake
     assert asyncio.get_running_loop().time() - began < 1.5
     waiting = asyncio.create_task(client.fetchval("SELECT current_setting('cluster_name')"))
     assert await one.server.lifecycle.stop("fast")
@@ -354,12 +354,12 @@ async def test_the_pod_pauses_at_an_agents_word_and_ends_in_order(
     stranger = box.root / "stranger"
     box.ca.issue("somebody", stranger)
     agent.peers.tls = Tls(stranger)
-    await poolers.pause(agent)  # type: ignore[arg-type]  # it is refused, and says so in the log alone
+    await poolers.pause(agent)  # type: ignore[arg-type]  # the refusal is only logged
     assert await asyncio.wait_for(client.fetchval("SELECT 1"), 1.0) == 1
 
     program.terminate()
     await asyncio.sleep(0.2)
     assert not await _ready()
-    assert await client.fetchval("SELECT 1") == 1  # who is there may finish
+    assert await client.fetchval("SELECT 1") == 1  # connected clients may finish
     await client.close()
     assert await asyncio.to_thread(program.wait, 10) == 0

@@ -1,4 +1,4 @@
-"""Who gets in by PgBouncer of the image, and by what: the passwords that the server knows, and nothing else."""
+"""Test that the image's PgBouncer accepts only the passwords that are stored in PostgreSQL."""
 
 from __future__ import annotations
 
@@ -24,14 +24,14 @@ async def test_clients_log_in_with_their_own_password(pooler: Pooler) -> None:
         for password in ("secret", ""):
             with pytest.raises(asyncpg.PostgresError):
                 await pooler.connect(user=user, password=password)
-    with pytest.raises((OSError, asyncpg.PostgresError)):  # not without TLS
+    with pytest.raises((OSError, asyncpg.PostgresError)):  # TLS is required
         await asyncpg.connect(
             host="127.0.0.1", port=pooler.port, user="app", password="secret", database="app", ssl=False
         )
 
 
-async def test_verifiers_by_md5_still_open(pair: tuple[Member, Member], pooler: Pooler) -> None:
-    """A server that was copied here may have had them for years."""
+async def test_md5_verifiers_are_still_accepted(pair: tuple[Member, Member], pooler: Pooler) -> None:
+    """A migrated server may still have verifiers that are years old."""
     one, _ = pair
     await one.sql("CREATE ROLE old LOGIN PASSWORD 'word'", password_encryption="md5")
     assert str(await one.value("SELECT rolpassword FROM pg_authid WHERE rolname = 'old'")).startswith("md5")
@@ -45,8 +45,8 @@ async def test_verifiers_by_md5_still_open(pair: tuple[Member, Member], pooler: 
             await asyncpg.connect(host=address, port=port, user="old", password="x", database="app", ssl="require")
 
 
-async def test_what_stands_for_nobody_opens_nothing(pooler: Pooler) -> None:
-    """By md5 it is enough to know the verifier, and everybody can read ours."""
+async def test_placeholder_verifier_permits_no_login(pooler: Pooler) -> None:
+    """With md5, knowing the verifier is enough to log in, and our placeholder is public."""
     assert _NOTHING in (pooler.folder / "pgbouncer.ini").read_text()
     for password in (_NOTHING, "", "md5" + "0" * 32):
         for user in (POOLER_ROLE, "nobody"):
@@ -54,9 +54,11 @@ async def test_what_stands_for_nobody_opens_nothing(pooler: Pooler) -> None:
                 await pooler.connect(user=user, password=password)
 
 
-async def test_nobody_logs_in_without_a_password(pair: tuple[Member, Member], pooler: Pooler) -> None:
-    """PgBouncer keeps an entry without a password for who looks others up, and for whoever logged in once: it counts
-    where the lookup returns no row."""
+async def test_login_without_password_is_refused(pair: tuple[Member, Member], pooler: Pooler) -> None:
+    """PgBouncer keeps passwordless entries for its `auth_user` and for every user that has logged in.
+
+    It falls back on such an entry when the lookup returns no row.
+    """
     one, _ = pair
     await one.sql("CREATE ROLE teller LOGIN PASSWORD 'word'")
     await (await pooler.connect(user="teller", password="word")).execute("SELECT 1")
@@ -74,12 +76,12 @@ async def test_nobody_logs_in_without_a_password(pair: tuple[Member, Member], po
                 )
 
 
-async def test_the_lookup_shows_one_verifier_and_no_more(pair: tuple[Member, Member], pooler: Pooler) -> None:
+async def test_lookup_exposes_only_the_requested_client_verifier(pair: tuple[Member, Member], pooler: Pooler) -> None:
     one, _ = pair
     assert len(await one.sql("SELECT * FROM matriarch_pooler.lookup('app')", database="postgres")) == 1
     for name in ("postgres", "matriarch_stream", "matriarch_pooler", "nobody"):
         assert await one.sql("SELECT * FROM matriarch_pooler.lookup($1)", name, database="postgres") == []
-    rights = "SELECT has_function_privilege($1, 'matriarch_pooler.lookup(text)', 'EXECUTE')"
-    assert await one.value(rights, POOLER_ROLE, database="postgres") is True
-    assert await one.value(rights, "app", database="postgres") is False
+    can_execute = "SELECT has_function_privilege($1, 'matriarch_pooler.lookup(text)', 'EXECUTE')"
+    assert await one.value(can_execute, POOLER_ROLE, database="postgres") is True
+    assert await one.value(can_execute, "app", database="postgres") is False
     assert await one.value("SELECT has_table_privilege($1, 'pg_authid', 'SELECT')", POOLER_ROLE) is False

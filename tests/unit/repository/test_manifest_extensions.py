@@ -1,4 +1,7 @@
-"""What lies beside a manifest's body: older programs pass over it, and it is proven like the body."""
+"""Test the extra fields beside a manifest's body.
+
+Older releases ignore them, and they are authenticated like the body.
+"""
 
 from __future__ import annotations
 
@@ -18,39 +21,39 @@ from tests.unit.support.stored_backups import KEY, add, store
 __all__ = ["store"]
 
 XID = (1 << 32) + 7
-TOLD = {"0000000100000000010000280000000002000028": "ab" * 32}
+SUMMARIES = {"0000000100000000010000280000000002000028": "ab" * 32}
 
 
 @pytest.mark.parametrize("key", [None, KEY])
-def test_it_is_read_and_proven(store: LocalDirectory, key: Kek | None) -> None:
+def test_extra_fields_are_read_and_authenticated(store: LocalDirectory, key: Kek | None) -> None:
     opened = manifest_reader.open_manifest(store, add(store, 1, key=key), [KEY])
-    made = write(opened.body, opened.details, opened.dek, next_xid=XID, summaries=TOLD, architecture="arm64")
-    store.put(made.key, made.raw)
+    manifest = write(opened.body, opened.details, opened.dek, next_xid=XID, summaries=SUMMARIES, architecture="arm64")
+    store.put(manifest.key, manifest.raw)
     (listed,) = catalog.read_catalog(store).manifests
-    assert (listed.next_xid, listed.summaries, listed.architecture) == (XID, TOLD, "arm64")
-    assert manifest_reader.open_manifest(store, listed, [KEY]).body == made.body
+    assert (listed.next_xid, listed.summaries, listed.architecture) == (XID, SUMMARIES, "arm64")
+    assert manifest_reader.open_manifest(store, listed, [KEY]).body == manifest.body
 
-    outer = json.loads(made.raw)
+    outer = json.loads(manifest.raw)
     more = {"next_xid": 7, "later": "a field of another program"}
     outer["more"]["body"] = more
     with pytest.raises(Corrupt, match="changed after it was written"):
-        FullManifest.parse(canonical(outer), where=made.key)
+        FullManifest.parse(canonical(outer), where=manifest.key)
     outer["more"]["sha256"] = hashlib.sha256(canonical(more)).hexdigest()
-    forged = FullManifest.parse(canonical(outer), where=made.key)
+    forged = FullManifest.parse(canonical(outer), where=manifest.key)
     assert forged.next_xid == 7
     if key is not None:
         with pytest.raises(Corrupt, match="failed authentication"):
             forged.open([KEY])
 
 
-def test_without_it_a_manifest_is_what_it_was(store: LocalDirectory) -> None:
-    made = add(store, 1)
-    assert json.loads(catalog.load_full_manifest(store, made).raw).keys() == {"body", "sha256", "hmac"}
-    assert (made.next_xid, made.summaries) == (None, {})
+def test_manifest_without_extra_fields_keeps_its_format(store: LocalDirectory) -> None:
+    manifest = add(store, 1)
+    assert json.loads(catalog.load_full_manifest(store, manifest).raw).keys() == {"body", "sha256", "hmac"}
+    assert (manifest.next_xid, manifest.summaries) == (None, {})
 
 
 @pytest.mark.parametrize("more", [None, 7, "s", [], {}, {"body": []}, {"body": {}}, {"body": {"next_xid": "7"}}])
-def test_something_else_in_its_place_is_damage(store: LocalDirectory, more: object) -> None:
-    made = catalog.load_full_manifest(store, add(store, 1))
+def test_malformed_extra_fields_are_corruption(store: LocalDirectory, more: object) -> None:
+    manifest = catalog.load_full_manifest(store, add(store, 1))
     with pytest.raises(Corrupt, match="damaged"):
-        FullManifest.parse(canonical(json.loads(made.raw) | {"more": more}), where=made.key)
+        FullManifest.parse(canonical(json.loads(manifest.raw) | {"more": more}), where=manifest.key)

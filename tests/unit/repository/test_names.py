@@ -1,4 +1,4 @@
-"""Names: what the requirements fix, and every form in which a person may say which backup."""
+"""Test the required format of backup names, and every form in which a user can refer to a backup."""
 
 from __future__ import annotations
 
@@ -18,20 +18,20 @@ C = BackupName(datetime(2024, 1, 16, 2, 0, 0, tzinfo=UTC), "zzzzzzzzzz")
 ALL = [BackupCandidate(B, "nightly"), BackupCandidate(A, None), BackupCandidate(C, "by-hand")]
 
 
-def test_the_name_is_the_requirement_s() -> None:
+def test_name_has_the_required_format() -> None:
     assert A.file(compressed=True, encrypted=True) == "backup-2024-01-15T02:00:00.000Z-abc234defg.sql.gz.enc"
     assert B.file(compressed=False, encrypted=False) == "backup-2024-01-15T12:34:56.789Z-k3vq7m2xw4.sql"
-    there = timezone(timedelta(hours=2))
-    assert str(BackupName(datetime(2024, 1, 15, 4, 0, tzinfo=there), "abc234defg")) == str(A)
+    zone = timezone(timedelta(hours=2))
+    assert str(BackupName(datetime(2024, 1, 15, 4, 0, tzinfo=zone), "abc234defg")) == str(A)
 
 
 @pytest.mark.parametrize(
-    ("wanted", "found"),
+    ("reference", "expected"),
     [
         pytest.param("backup-2024-01-15T02:00:00.000Z-abc234defg.sql.gz.enc", A, id="the file"),
-        pytest.param("backup-2024-01-15T02:00:00.000Z-abc234defg.sql", A, id="with other endings"),
-        pytest.param("backup-2024-01-15T02:00:00.000Z-abc234defg", A, id="without endings"),
-        pytest.param("backup-2024-01-15T02%3A00%3A00.000Z-abc234defg", A, id="as a file system wrote it"),
+        pytest.param("backup-2024-01-15T02:00:00.000Z-abc234defg.sql", A, id="with other extensions"),
+        pytest.param("backup-2024-01-15T02:00:00.000Z-abc234defg", A, id="without extensions"),
+        pytest.param("backup-2024-01-15T02%3A00%3A00.000Z-abc234defg", A, id="percent-encoded file name"),
         pytest.param("k3vq7m2xw4", B, id="the id"),
         pytest.param("nightly", B, id="the resource"),
         pytest.param("backup-2024-01-15-k3v", B, id="day and start of the id"),
@@ -40,28 +40,28 @@ def test_the_name_is_the_requirement_s() -> None:
         pytest.param("latest", C, id="latest"),
     ],
 )
-def test_every_form_finds_it(wanted: str, found: BackupName) -> None:
-    assert find(wanted, ALL) == found
+def test_every_reference_form_finds_the_backup(reference: str, expected: BackupName) -> None:
+    assert find(reference, ALL) == expected
 
 
 @pytest.mark.parametrize(
-    ("wanted", "reason"),
+    ("reference", "reason"),
     [
         pytest.param("backup-2024-01-15-", "BackupNotFound", id="an empty suffix"),
         pytest.param("backup-2024-01-17-02", "BackupNotFound", id="another day"),
         pytest.param("backup-2024-02-31T02:00:00.000Z-abc234defg", "BackupNotFound", id="no such day"),
-        pytest.param("abc", "BackupNotFound", id="a start of an id needs its day"),
+        pytest.param("abc", "BackupNotFound", id="ID prefix without a day"),
         pytest.param("", "BackupNotFound", id="nothing"),
         pytest.param("../owner.json", "BackupNotFound", id="a path"),
     ],
 )
-def test_what_names_none(wanted: str, reason: str) -> None:
+def test_unknown_reference_is_refused(reference: str, reason: str) -> None:
     with pytest.raises(Refused) as error:
-        find(wanted, ALL)
+        find(reference, ALL)
     assert error.value.reason == reason
 
 
-def test_two_are_never_guessed_between() -> None:
+def test_ambiguous_reference_is_refused() -> None:
     twin = BackupName(B.started, "k3vqqqqqqq")
     with pytest.raises(Refused, match="matches 2 backups") as error:
         find("backup-2024-01-15-k3v", [*ALL, BackupCandidate(twin, None)])
@@ -71,15 +71,15 @@ def test_two_are_never_guessed_between() -> None:
 
 
 @given(st.datetimes(datetime(1970, 1, 1), datetime(2200, 1, 1)), st.booleans(), st.booleans())  # noqa: DTZ001 - given its zone below
-def test_a_name_says_what_it_was_made_of(moment: datetime, compressed: bool, encrypted: bool) -> None:
-    started = moment.replace(tzinfo=UTC, microsecond=moment.microsecond // 1000 * 1000)
+def test_name_round_trips_through_parse(timestamp: datetime, compressed: bool, encrypted: bool) -> None:
+    started = timestamp.replace(tzinfo=UTC, microsecond=timestamp.microsecond // 1000 * 1000)
     name = BackupName(started, names.new_id())
     assert names.parse(name.file(compressed=compressed, encrypted=encrypted)) == name
     assert find(name.id, [BackupCandidate(name, None), *ALL]) == name
 
 
 @pytest.mark.parametrize("day", ["backup-2024-01-15", "2024-01-15"])
-def test_a_day_alone_names_the_candidates(day: str) -> None:
+def test_ambiguous_day_lists_the_candidates(day: str) -> None:
     first, second, other = (
         BackupName(datetime(2024, 1, 15, tzinfo=UTC) + timedelta(hours=hours), names.new_id()) for hours in (2, 9, 26)
     )

@@ -1,4 +1,4 @@
-"""Which Backup resource a person means: for `matriarch restore --from` and for the REST API."""
+"""Test how `matriarch restore --from` and the REST API resolve a reference to a Backup resource."""
 
 from __future__ import annotations
 
@@ -27,37 +27,39 @@ ALL = [NIGHTLY, BEFORE, RUNNING, NEW]
 
 
 @pytest.mark.parametrize(
-    ("wanted", "found"),
+    ("reference", "expected"),
     [
         pytest.param("nightly-20240115123456", NIGHTLY, id="the resource"),
         pytest.param("backup-2024-01-15T12:34:56.789Z-k3vq7m2xw4.sql.gz.enc", NIGHTLY, id="the file"),
-        pytest.param("backup-2024-01-15T12:34:56.789Z-k3vq7m2xw4", NIGHTLY, id="without endings"),
+        pytest.param("backup-2024-01-15T12:34:56.789Z-k3vq7m2xw4", NIGHTLY, id="without extensions"),
         pytest.param("k3vq7m2xw4", NIGHTLY, id="the id"),
         pytest.param("backup-2024-01-15-123456", NIGHTLY, id="day and time"),
         pytest.param("backup-2024-01-15-k3a", BEFORE, id="day and start of the id"),
         pytest.param("latest", BEFORE, id="the newest complete one"),
-        pytest.param("running", RUNNING, id="by its own name whatever its state: a Restore waits for it"),
-        pytest.param("new", NEW, id="the same before the operator saw it"),
+        pytest.param("running", RUNNING, id="resource name in any phase, because a Restore waits for it"),
+        pytest.param("new", NEW, id="resource name without a status"),
     ],
 )
-def test_every_form_finds_its_resource(wanted: str, found: dict[str, Any]) -> None:
-    assert find_backup(wanted, ALL) is found
+def test_every_form_finds_its_resource(reference: str, expected: dict[str, Any]) -> None:
+    assert find_backup(reference, ALL) is expected
 
 
 @pytest.mark.parametrize(
-    ("wanted", "among", "reason", "said"),
+    ("reference", "records", "reason", "message"),
     [
         pytest.param(
-            "backup-2024-01-15-k3", ALL, "BackupAmbiguous", "k3vq7m2xw4, .*k3aaaaaaaa", id="two: both are said"
+            "backup-2024-01-15-k3", ALL, "BackupAmbiguous", "k3vq7m2xw4, .*k3aaaaaaaa", id="both matches are listed"
         ),
         pytest.param("zzzzzzzzzz", ALL, "BackupNotFound", "the newest is .*k3aaaaaaaa", id="not complete"),
         pytest.param("latest", [RUNNING, NEW], "BackupNotFound", "no complete Backup", id="none is complete"),
         pytest.param("other", [], "BackupNotFound", "no Backup other", id="none at all"),
     ],
 )
-def test_nothing_is_guessed(wanted: str, among: list[dict[str, Any]], reason: str, said: str) -> None:
-    with pytest.raises(Refused, match=said) as error:
-        find_backup(wanted, among)
+def test_ambiguous_or_unknown_reference_is_refused(
+    reference: str, records: list[dict[str, Any]], reason: str, message: str
+) -> None:
+    with pytest.raises(Refused, match=message) as error:
+        find_backup(reference, records)
     assert error.value.reason == reason
 
 
@@ -69,21 +71,21 @@ NAMES = st.builds(
 
 
 @given(st.lists(NAMES, min_size=1, max_size=8, unique=True), st.data())
-def test_a_short_form_names_one_backup_or_is_refused(several: list[BackupName], data: st.DataObject) -> None:
-    """Whatever lies there: what is found is of that day, and nothing else could have been meant."""
-    among = {str(name): record(f"r{number}", str(name)) for number, name in enumerate(several)}
-    meant = data.draw(st.sampled_from(several))
-    rest = data.draw(st.sampled_from([meant.id, f"{meant.started:%H%M%S}"]))
-    short = f"backup-{meant.started:%Y-%m-%d}-{rest[: data.draw(st.integers(1, len(rest)))]}"
-    part = short.removeprefix(f"backup-{meant.started:%Y-%m-%d}-")
-    fitting = [
+def test_a_short_form_names_one_backup_or_is_refused(backups: list[BackupName], data: st.DataObject) -> None:
+    """For any set of backups, a short form resolves only if exactly one backup of that day matches."""
+    records = {str(name): record(f"r{number}", str(name)) for number, name in enumerate(backups)}
+    target = data.draw(st.sampled_from(backups))
+    rest = data.draw(st.sampled_from([target.id, f"{target.started:%H%M%S}"]))
+    short = f"backup-{target.started:%Y-%m-%d}-{rest[: data.draw(st.integers(1, len(rest)))]}"
+    part = short.removeprefix(f"backup-{target.started:%Y-%m-%d}-")
+    matches = [
         name
-        for name in several
-        if name.started.date() == meant.started.date()
+        for name in backups
+        if name.started.date() == target.started.date()
         and (name.id.startswith(part) or f"{name.started:%H%M%S}".startswith(part))
     ]
-    if len(fitting) == 1:
-        assert names.parse(find_backup(short, among.values())["status"]["backupName"]) == meant
+    if len(matches) == 1:
+        assert names.parse(find_backup(short, records.values())["status"]["backupName"]) == target
     else:
-        with pytest.raises(Refused, match=f"matches {len(fitting)} backups"):
-            find_backup(short, among.values())
+        with pytest.raises(Refused, match=f"matches {len(matches)} backups"):
+            find_backup(short, records.values())

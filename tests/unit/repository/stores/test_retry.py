@@ -1,4 +1,4 @@
-"""How long a call of a store is tried: by what its failures mean, until the limit, or until somebody says stop."""
+"""Test that store calls are retried until a permanent error, the time limit or a stop request."""
 
 from __future__ import annotations
 
@@ -13,8 +13,8 @@ from matriarch.repository.stores.base import ObjectExists
 from matriarch.repository.stores.remote import with_retries
 
 
-class Quick(StopFlag):
-    """Its pauses pass at once, and are kept."""
+class RecordingStopFlag(StopFlag):
+    """A stop flag that records pauses instead of sleeping."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -42,24 +42,26 @@ def failing(*errors: Exception) -> Callable[[], str]:
     return once
 
 
-def test_it_waits_longer_each_time_and_never_long() -> None:
-    stop = Quick()
+def test_backoff_doubles_up_to_a_limit() -> None:
+    stop = RecordingStopFlag()
     found = with_retries(failing(*[OSError()] * 7), explain, settled=(ObjectExists,), limit=99, stop=stop)
     assert (found, stop.pauses) == ("done", [0.5, 1, 2, 4, 8, 10, 10])
 
 
-@pytest.mark.parametrize(("error", "limit", "wanted"), [
+@pytest.mark.parametrize(("error", "limit", "expected"), [
     (OSError(), 0, Unavailable), (PermissionError(), 99, Refused), (ObjectExists("k"), 99, ObjectExists),
 ])  # fmt: skip
-def test_what_ends_it_at_once(error: Exception, limit: float, wanted: type[Exception]) -> None:
-    stop = Quick()
-    with pytest.raises(wanted):
+def test_no_retry_after_time_limit_or_permanent_error(
+    error: Exception, limit: float, expected: type[Exception]
+) -> None:
+    stop = RecordingStopFlag()
+    with pytest.raises(expected):
         with_retries(failing(error), explain, settled=(ObjectExists,), limit=limit, stop=stop)
     assert stop.pauses == []
 
 
-def test_a_stop_ends_the_waiting() -> None:
-    stop = Quick()
+def test_stop_request_cancels_retries() -> None:
+    stop = RecordingStopFlag()
     stop.set()
     with pytest.raises(Unavailable) as error:
         with_retries(failing(OSError()), explain, settled=(), limit=99, stop=stop)

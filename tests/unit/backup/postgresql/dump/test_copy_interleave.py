@@ -1,4 +1,4 @@
-"""Whatever order the rows of several tables come in, the text is each of them whole, in pieces that psql can read."""
+"""Test that concurrently dumped tables yield complete COPY blocks that psql can read, in any arrival order."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ def small_pieces(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def read(text: bytes) -> dict[str, bytes]:
-    """As psql would: nothing but whole pieces, one behind the other."""
+    """Parse the dump as psql would. It must be a sequence of complete COPY blocks."""
     found: defaultdict[str, bytes] = defaultdict(bytes)
     at = 0
     while at < len(text):
@@ -34,29 +34,29 @@ def read(text: bytes) -> dict[str, bytes]:
     return dict(found)
 
 
-def write(wanted: dict[str, list[bytes]]) -> tuple[bytes, InterleavedWriter]:
-    """Each table by a thread of its own; pieces are as long as they come."""
-    taken: list[bytes] = []
-    text = InterleavedWriter(lambda piece: taken.append(bytes(piece)))
-    begin = threading.Barrier(len(wanted))
+def write(rows_by_table: dict[str, list[bytes]]) -> tuple[bytes, InterleavedWriter]:
+    """Write each table from its own thread, in the given chunks."""
+    output: list[bytes] = []
+    text = InterleavedWriter(lambda piece: output.append(bytes(piece)))
+    begin = threading.Barrier(len(rows_by_table))
 
-    def one(name: str, pieces: list[bytes]) -> None:
+    def write_table(name: str, pieces: list[bytes]) -> None:
         begin.wait(10)
         with TableRows(text, name) as rows:
             for piece in pieces:
                 rows.take(memoryview(piece))
             rows.finish()
 
-    threads = [threading.Thread(target=one, args=item) for item in wanted.items()]
+    threads = [threading.Thread(target=write_table, args=item) for item in rows_by_table.items()]
     for thread in threads:
         thread.start()
     for thread in threads:
         thread.join(10)
         assert not thread.is_alive()
-    return b"".join(taken), text
+    return b"".join(output), text
 
 
-# A row that is larger than what is passed on at once comes in several pieces, of which the last ends its line.
+# A row that exceeds the buffer arrives in several chunks, and only the last ends with a newline.
 _ROWS = st.lists(st.binary(max_size=30).map(lambda b: b.hex().encode() + b"\n"), min_size=1, max_size=4).map(b"".join)
 _LARGE = st.lists(st.binary(min_size=20, max_size=40).map(lambda b: b.hex().encode()), min_size=1, max_size=3).map(
     lambda parts: [*parts, b"end\n"]
@@ -67,18 +67,18 @@ _TABLE = st.lists(_ROWS.map(lambda rows: [rows]) | _LARGE, max_size=6).map(
 
 
 @given(st.lists(_TABLE, min_size=1, max_size=3))
-def test_each_table_is_whole(tables: list[list[bytes]]) -> None:
-    wanted = {f"t{number}": pieces for number, pieces in enumerate(tables)}
-    text, written = write(wanted)
-    assert read(text) == {name: b"".join(pieces) for name, pieces in wanted.items()}
+def test_each_table_is_written_completely(tables: list[list[bytes]]) -> None:
+    rows_by_table = {f"t{number}": pieces for number, pieces in enumerate(tables)}
+    text, written = write(rows_by_table)
+    assert read(text) == {name: b"".join(pieces) for name, pieces in rows_by_table.items()}
     assert len(text) == written.size + sum(len(piece) for pieces in tables for piece in pieces)
 
 
-def test_an_empty_table_is_in_the_text() -> None:
+def test_empty_table_gets_a_copy_block() -> None:
     assert write({"t": []})[0] == b"COPY t FROM stdin;\n\\.\n\n\n"
 
 
-def test_whoever_fails_within_a_large_row_gives_the_turn_back() -> None:
+def test_failure_inside_large_row_releases_the_lock() -> None:
     text = InterleavedWriter(lambda piece: None)
 
     def begin() -> None:
@@ -92,11 +92,11 @@ def test_whoever_fails_within_a_large_row_gives_the_turn_back() -> None:
     assert not text.lock.locked()
 
 
-def test_a_row_without_an_end_holds_up_nobody() -> None:
-    taken: list[bytes] = []
-    text = InterleavedWriter(lambda piece: taken.append(bytes(piece)))
+def test_unterminated_row_releases_the_lock() -> None:
+    output: list[bytes] = []
+    text = InterleavedWriter(lambda piece: output.append(bytes(piece)))
     with TableRows(text, "t") as rows:
         rows.take(memoryview(b"x" * 30))
         rows.finish()
     assert not text.lock.locked()
-    assert taken[-1] == b"\\.\n\n\n"
+    assert output[-1] == b"\\.\n\n\n"

@@ -1,4 +1,4 @@
-"""What each pg_dump is told to write, and what its last words mean to the caller."""
+"""Test the options of each pg_dump run, and the classification of its error messages."""
 
 from __future__ import annotations
 
@@ -10,16 +10,16 @@ from matriarch.common.errors import Refused, Unavailable
 from tests.unit.backup.postgresql.dumped_tables import dumped_table
 
 
-def apart(schema: str, name: str) -> LargeTable:
+def large_table(schema: str, name: str) -> LargeTable:
     return LargeTable(dumped_table(schema, name, ("i",)), ("i",))
 
 
-def test_one_writes_all_where_no_table_is_apart() -> None:
+def test_single_dump_is_used_without_large_tables() -> None:
     assert sql_dump._dump_options([]) == [[]]
 
 
-def test_two_write_every_section_once_and_no_rows_that_are_apart() -> None:
-    first, second = sql_dump._dump_options([apart("public", "a"), apart("S", 'b"*')])
+def test_two_dumps_cover_each_section_once_and_exclude_large_table_rows() -> None:
+    first, second = sql_dump._dump_options([large_table("public", "a"), large_table("S", 'b"*')])
     sections = [word for word in (*first, *second) if word.startswith("--section=")]
     assert sorted(sections) == ["--section=data", "--section=post-data", "--section=pre-data"]
     assert second == ["--section=post-data"]
@@ -30,7 +30,7 @@ def test_two_write_every_section_once_and_no_rows_that_are_apart() -> None:
 
 
 @pytest.mark.parametrize(
-    ("said", "reason"),
+    ("message", "reason"),
     [
         ("pg_dump: error: permission denied for large object 16400", "PermissionDenied"),
         ("pg_dump: error: query would be affected by row-level security policy for table t", "PermissionDenied"),
@@ -41,8 +41,8 @@ def test_two_write_every_section_once_and_no_rows_that_are_apart() -> None:
         ("pg_dump: error: unrecognized section name", "DumpFailed"),
     ],
 )
-def test_what_its_last_words_mean(said: str, reason: str) -> None:
-    error = sql_dump._explain(said)
+def test_error_message_maps_to_reason(message: str, reason: str) -> None:
+    error = sql_dump._explain(message)
     assert isinstance(error, Refused | Unavailable)
     assert error.reason == reason
-    assert said in str(error)
+    assert message in str(error)

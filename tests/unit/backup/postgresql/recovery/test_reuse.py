@@ -1,4 +1,7 @@
-"""What a restore takes from another data directory, on files alone: only what is the same, and that as it was read."""
+"""Test how a restore reuses files from another data directory. No server is involved.
+
+Only data that matches the backup is reused, and the bytes written are the bytes that were verified.
+"""
 
 from __future__ import annotations
 
@@ -29,24 +32,24 @@ CONTENT = {FIRST: random.Random(1).randbytes(400 * PAGE), SECOND: random.Random(
 UNTOUCHED = b"\xee"
 
 
-def a_file(path: str) -> File:
+def make_file(path: str) -> File:
     return File(path=path, size=len(CONTENT[path]), mtime=1, mode=0o600, pieces=())
 
 
-def a_piece(path: str, pages: list[int], at: int = 0) -> Piece:
-    some = b"".join(CONTENT[path][p * PAGE : (p + 1) * PAGE] for p in pages)
+def make_piece(path: str, pages: list[int], at: int = 0) -> Piece:
+    data = b"".join(CONTENT[path][p * PAGE : (p + 1) * PAGE] for p in pages)
     return Piece(
-        pack=0, at=at, offset=pages[0] * PAGE, size=len(some), sha256=hashlib.sha256(some).hexdigest(),
+        pack=0, at=at, offset=pages[0] * PAGE, size=len(data), sha256=hashlib.sha256(data).hexdigest(),
         runs=pack_runs(np.array(pages, np.uint32)),
     )  # fmt: skip
 
 
-def bits(wanted: list[bool]) -> bytes:
-    return np.packbits(np.array(wanted)).tobytes()
+def bits(mask: list[bool]) -> bytes:
+    return np.packbits(np.array(mask)).tobytes()
 
 
-class Bed:
-    """An old directory with the files as they were, and a new one whose files are full of other bytes."""
+class Directories:
+    """An old directory with the backed-up files, and a new one whose files contain filler bytes."""
 
     def __init__(self, folder: Path) -> None:
         self.old = folder / "old"
@@ -58,67 +61,67 @@ class Bed:
             (self.new / path).write_bytes(UNTOUCHED * len(content))
 
     def source(self, *pieces: tuple[str, list[int], list[bool] | None]) -> SourcePack:
-        """`pieces`: file, pages, and which of them are wanted: None all, an empty list none."""
-        some = list[tuple[File, Piece]]()
+        """Build a pack from (file, pages, mask) tuples. A mask of None selects all pages, and [] selects none."""
+        entries = list[tuple[File, Piece]]()
         places = dict[int, Destination]()
         at = 0
-        for path, pages, wanted in pieces:
-            file = a_file(path)
-            piece = a_piece(path, pages, at)
-            some.append((file, piece))
-            if wanted is None or wanted:
-                places[at] = Destination(file, file.size, None if wanted is None else bits(wanted))
+        for path, pages, mask in pieces:
+            file = make_file(path)
+            piece = make_piece(path, pages, at)
+            entries.append((file, piece))
+            if mask is None or mask:
+                places[at] = Destination(file, file.size, None if mask is None else bits(mask))
             at += piece.size
         return SourcePack(
-            SEALING, Pack(path="p", object_id=None, stored_size=1, stored_sha256="", size=at), tuple(some), places
+            SEALING, Pack(path="p", object_id=None, stored_size=1, stored_sha256="", size=at), tuple(entries), places
         )
 
-    def take(self, source: SourcePack, look: Callable[[int], None] = lambda _: None) -> int | None:
+    def reuse(self, source: SourcePack, callback: Callable[[int], None] = lambda _: None) -> int | None:
         def writer(piece: Piece, place: Destination) -> Writer:
             return Writer(self.new, place.file, spans(piece, place))
 
         with opened(self.old) as old:
             assert old is not None
-            return copy_pack(old, source, writer, look)
+            return copy_pack(old, source, writer, callback)
 
-    def both(self) -> SourcePack:
+    def full_pack(self) -> SourcePack:
         return self.source((FIRST, list(range(400)), None), (SECOND, list(range(4)), None))
 
-    def laid(self, path: str) -> bytes:
+    def restored(self, path: str) -> bytes:
         return (self.new / path).read_bytes()
 
 
 @pytest.fixture
-def bed(tmp_path: Path) -> Bed:
-    return Bed(tmp_path)
+def dirs(tmp_path: Path) -> Directories:
+    return Directories(tmp_path)
 
 
-def test_all_of_a_pack(bed: Bed) -> None:
-    assert bed.take(bed.both()) == sum(map(len, CONTENT.values()))
-    assert {path: bed.laid(path) for path in CONTENT} == CONTENT
+def test_whole_pack_is_reused(dirs: Directories) -> None:
+    assert dirs.reuse(dirs.full_pack()) == sum(map(len, CONTENT.values()))
+    assert {path: dirs.restored(path) for path in CONTENT} == CONTENT
 
 
-def test_of_a_piece_only_what_is_wanted_is_written(bed: Bed) -> None:
+def test_only_selected_pages_of_a_piece_are_written(dirs: Directories) -> None:
     pages = [3, 4, 5, 9, 200, 399]
-    taken = bed.take(bed.source((FIRST, pages, [False, True, True, False, True, False]), (SECOND, [0, 1], [])))
+    taken = dirs.reuse(dirs.source((FIRST, pages, [False, True, True, False, True, False]), (SECOND, [0, 1], [])))
     expected = bytearray(UNTOUCHED * len(CONTENT[FIRST]))
     for page in (4, 5, 200):
         expected[page * PAGE : (page + 1) * PAGE] = CONTENT[FIRST][page * PAGE : (page + 1) * PAGE]
     assert taken == 3 * PAGE
-    assert bed.laid(FIRST) == expected
-    assert bed.laid(SECOND) == UNTOUCHED * len(CONTENT[SECOND])
+    assert dirs.restored(FIRST) == expected
+    assert dirs.restored(SECOND) == UNTOUCHED * len(CONTENT[SECOND])
 
 
-def test_what_nobody_wants_may_differ(bed: Bed) -> None:
-    (bed.old / SECOND).write_bytes(b"")
-    assert bed.take(bed.source((FIRST, [1, 2], None), (SECOND, [0, 1], []))) == 2 * PAGE
+def test_unselected_pieces_may_differ(dirs: Directories) -> None:
+    (dirs.old / SECOND).write_bytes(b"")
+    assert dirs.reuse(dirs.source((FIRST, [1, 2], None), (SECOND, [0, 1], []))) == 2 * PAGE
 
 
-def test_a_file_that_grew_since(bed: Bed) -> None:
-    with (bed.old / FIRST).open("ab") as file:
+def test_file_that_grew_after_backup_is_reused(dirs: Directories) -> None:
+    with (dirs.old / FIRST).open("ab") as file:
         file.write(b"more")
-    assert bed.take(bed.both()) == sum(map(len, CONTENT.values()))
-    assert bed.laid(FIRST) == CONTENT[FIRST]
+    assert dirs.reuse(dirs.full_pack()) == sum(map(len, CONTENT.values()))
+    assert dirs.restored(FIRST) == CONTENT[FIRST]
 
 
 def flip(path: Path, at: int) -> None:
@@ -129,21 +132,21 @@ def flip(path: Path, at: int) -> None:
         file.write(bytes([byte ^ 1]))
 
 
-def behind_a_link(bed: Bed) -> None:
-    """All is the same, elsewhere."""
-    (bed.old / FOLDER).rename(bed.old / "elsewhere")
-    (bed.old / FOLDER).symlink_to("../elsewhere")
+def behind_a_link(dirs: Directories) -> None:
+    """Move the unchanged directory and leave a symbolic link to it."""
+    (dirs.old / FOLDER).rename(dirs.old / "elsewhere")
+    (dirs.old / FOLDER).symlink_to("../elsewhere")
 
 
-def linked(bed: Bed) -> None:
-    (bed.old / FIRST).rename(bed.old / "elsewhere")
-    (bed.old / FIRST).symlink_to("../../elsewhere")
+def linked(dirs: Directories) -> None:
+    (dirs.old / FIRST).rename(dirs.old / "elsewhere")
+    (dirs.old / FIRST).symlink_to("../../elsewhere")
 
 
-def replaced(make: Callable[[Path], object]) -> Callable[[Bed], None]:
-    def damage(bed: Bed) -> None:
-        (bed.old / SECOND).unlink()
-        make(bed.old / SECOND)
+def replaced(make: Callable[[Path], object]) -> Callable[[Directories], None]:
+    def damage(dirs: Directories) -> None:
+        (dirs.old / SECOND).unlink()
+        make(dirs.old / SECOND)
 
     return damage
 
@@ -164,73 +167,73 @@ def replaced(make: Callable[[Path], object]) -> Callable[[Bed], None]:
         pytest.param(replaced(Path.mkdir), id="a folder"),
     ],
 )
-def test_what_is_not_the_same_is_fetched(bed: Bed, damage: Callable[[Bed], None]) -> None:
-    damage(bed)
-    assert bed.take(bed.both()) is None
+def test_pack_is_not_reused_if_old_data_differs(dirs: Directories, damage: Callable[[Directories], None]) -> None:
+    damage(dirs)
+    assert dirs.reuse(dirs.full_pack()) is None
 
 
-def test_after_the_first_piece_that_differs_nothing_is_read(bed: Bed) -> None:
-    flip(bed.old / SECOND, 0)
-    source = bed.source((SECOND, list(range(4)), None), (FIRST, list(range(400)), None))
-    assert bed.take(source) is None
-    assert bed.laid(FIRST) == UNTOUCHED * len(CONTENT[FIRST])
+def test_reading_stops_at_first_differing_piece(dirs: Directories) -> None:
+    flip(dirs.old / SECOND, 0)
+    source = dirs.source((SECOND, list(range(4)), None), (FIRST, list(range(400)), None))
+    assert dirs.reuse(source) is None
+    assert dirs.restored(FIRST) == UNTOUCHED * len(CONTENT[FIRST])
 
 
-def test_what_is_behind_the_end_is_seen_before_anything_is_written(bed: Bed) -> None:
-    os.truncate(bed.old / SECOND, PAGE)
-    assert bed.take(bed.both()) is None
-    assert bed.laid(FIRST) == UNTOUCHED * len(CONTENT[FIRST])
+def test_truncated_file_is_detected_before_any_write(dirs: Directories) -> None:
+    os.truncate(dirs.old / SECOND, PAGE)
+    assert dirs.reuse(dirs.full_pack()) is None
+    assert dirs.restored(FIRST) == UNTOUCHED * len(CONTENT[FIRST])
 
 
-def test_a_directory_that_changes_after_it_was_read(bed: Bed) -> None:
-    """What was compared is what is written, whatever the file holds by then."""
+def test_change_after_read_does_not_affect_restored_data(dirs: Directories) -> None:
+    """The verified bytes are written, even if the file has changed since."""
 
     def scribble(_: int) -> None:
-        with (bed.old / FIRST).open("r+b") as file:
+        with (dirs.old / FIRST).open("r+b") as file:
             file.write(b"\xaa" * PAGE)
 
-    assert bed.take(bed.source((FIRST, list(range(400)), None)), scribble) == 400 * PAGE
-    assert (bed.old / FIRST).read_bytes() != CONTENT[FIRST]
-    assert bed.laid(FIRST) == CONTENT[FIRST]
+    assert dirs.reuse(dirs.source((FIRST, list(range(400)), None)), scribble) == 400 * PAGE
+    assert (dirs.old / FIRST).read_bytes() != CONTENT[FIRST]
+    assert dirs.restored(FIRST) == CONTENT[FIRST]
 
 
-def test_a_directory_that_changes_before_it_is_read(bed: Bed) -> None:
+def test_change_before_read_prevents_reuse(dirs: Directories) -> None:
     def scribble(_: int) -> None:
-        with (bed.old / FIRST).open("r+b") as file:
+        with (dirs.old / FIRST).open("r+b") as file:
             file.seek(399 * PAGE)
             file.write(b"\xaa" * PAGE)
 
-    assert bed.take(bed.source((FIRST, list(range(400)), None)), scribble) is None
+    assert dirs.reuse(dirs.source((FIRST, list(range(400)), None)), scribble) is None
 
 
-def test_a_file_that_shrinks_while_it_is_read(bed: Bed) -> None:
-    whole = bed.source((FIRST, list(range(400)), None))
-    assert bed.take(whole, lambda _: os.truncate(bed.old / FIRST, PAGE)) is None
+def test_file_shrinking_during_read_prevents_reuse(dirs: Directories) -> None:
+    whole = dirs.source((FIRST, list(range(400)), None))
+    assert dirs.reuse(whole, lambda _: os.truncate(dirs.old / FIRST, PAGE)) is None
 
 
-def test_whoever_ends_the_restore_ends_this(bed: Bed) -> None:
+def test_interrupt_from_callback_propagates(dirs: Directories) -> None:
     def end(_: int) -> None:
         raise KeyboardInterrupt
 
     with pytest.raises(KeyboardInterrupt):
-        bed.take(bed.both(), end)
+        dirs.reuse(dirs.full_pack(), end)
 
 
-def test_an_error_of_the_new_directory_is_one_of_the_restore(bed: Bed) -> None:
-    (bed.new / FIRST).unlink()
-    (bed.new / FOLDER).rename(bed.new / "gone")
+def test_destination_error_fails_the_restore(dirs: Directories) -> None:
+    (dirs.new / FIRST).unlink()
+    (dirs.new / FOLDER).rename(dirs.new / "gone")
     with pytest.raises(FileNotFoundError):
-        bed.take(bed.both())
+        dirs.reuse(dirs.full_pack())
 
 
-def test_a_directory_that_went_away(bed: Bed) -> None:
-    with opened(None) as none, opened(bed.old / "gone") as gone:
+def test_missing_directory_opens_as_none(dirs: Directories) -> None:
+    with opened(None) as none, opened(dirs.old / "gone") as gone:
         assert none is None
         assert gone is None
 
 
 @pytest.mark.parametrize(
-    ("old", "new", "word"),
+    ("old", "new", "message"),
     [
         ("data", "data", "overlaps the destination"),
         ("data", "data/new", "overlaps the destination"),
@@ -243,14 +246,16 @@ def test_a_directory_that_went_away(bed: Bed) -> None:
         ("link", "new", None),
     ],
 )
-def test_which_directory_can_be_read(tmp_path: Path, old: str, new: str, word: str | None) -> None:
+def test_old_directory_must_exist_and_not_overlap_destination(
+    tmp_path: Path, old: str, new: str, message: str | None
+) -> None:
     (tmp_path / "data" / "base").mkdir(parents=True)
     (tmp_path / "data" / "PG_VERSION").write_text("17")
     (tmp_path / "link").symlink_to("data")
-    if word is None:
+    if message is None:
         check_directories(tmp_path / old, tmp_path / new)
         return
-    with pytest.raises(Refused, match=word):
+    with pytest.raises(Refused, match=message):
         check_directories(tmp_path / old, tmp_path / new)
 
 
@@ -260,14 +265,14 @@ def test_which_directory_can_be_read(tmp_path: Path, old: str, new: str, word: s
     st.sampled_from([512, 4096, PAGE, 1 << 16, 1 << 20]),
     st.data(),
 )
-def test_parts_are_all_of_a_piece_in_its_order(drawn: set[int], gap: int, block: int, data: st.DataObject) -> None:
-    # Pages that follow each other are what is shared: some from a stretch, others from anywhere.
+def test_parts_cover_the_piece_in_order(drawn: set[int], gap: int, block: int, data: st.DataObject) -> None:
+    # Only consecutive pages can be cloned, so mix a contiguous range with scattered pages.
     pages = sorted(drawn | set(range(gap, min(400, gap + 150))))
-    piece = a_piece(FIRST, pages)
-    file = a_file(FIRST)
-    wanted = data.draw(st.one_of(st.none(), st.lists(st.booleans(), min_size=len(pages), max_size=len(pages))))
+    piece = make_piece(FIRST, pages)
+    file = make_file(FIRST)
+    mask = data.draw(st.one_of(st.none(), st.lists(st.booleans(), min_size=len(pages), max_size=len(pages))))
     limit = data.draw(st.one_of(st.just(file.size), st.integers(pages[0] * PAGE + 1, file.size)))
-    place = Destination(file, limit, None if wanted is None or limit < file.size else bits(wanted))
+    place = Destination(file, limit, None if mask is None or limit < file.size else bits(mask))
     at = 0
     found = list(parts(piece, place, block))
     for part in found:
@@ -287,9 +292,9 @@ def test_parts_are_all_of_a_piece_in_its_order(drawn: set[int], gap: int, block:
         assert sum(span.size for span in spans(piece, place)) == piece.size
 
 
-def test_a_long_stretch_is_shared_but_for_its_ends() -> None:
+def test_long_range_is_cloned_except_for_unaligned_ends() -> None:
     piece = Piece(pack=0, at=0, offset=100, size=400 * PAGE, sha256="")
-    place = Destination(a_file(FIRST), 500 * PAGE)
+    place = Destination(make_file(FIRST), 500 * PAGE)
     assert [(p.span, p.clone) for p in parts(piece, place, 4096)] == [
         (Span(0, 3996, 100), False),
         (Span(3996, 799 * 4096, 4096), True),

@@ -1,4 +1,4 @@
-"""What the archiver does next: by table, and what holds whatever it sees."""
+"""Test which files the archiver uploads next, with example tables and properties."""
 
 from __future__ import annotations
 
@@ -17,67 +17,67 @@ B3, B4 = (segment_name(2, n * SEGMENT_SIZE) for n in (3, 4))
 H2 = "00000002.history"
 
 
-def seen(ready: str, **how: object) -> ArchiverState:
-    return ArchiverState(tuple(named(n) for n in ready.split()), **how)  # type: ignore[arg-type]  # given by tests
+def make_state(ready: str, **fields: object) -> ArchiverState:
+    return ArchiverState(tuple(named(n) for n in ready.split()), **fields)  # type: ignore[arg-type]  # given by tests
 
 
 @pytest.mark.parametrize(
-    ("what", "state", "begun"),
+    ("label", "state", "started"),
     [
-        ("nothing to do", seen(""), ""),
-        ("in order, whatever the listing's order", seen(f"{A3} {A1} {A2}"), f"{A1} {A2} {A3}"),
-        ("no more than fit", seen(f"{A1} {A2} {A3}", running={"x", "y"}), f"{A1} {A2}"),
-        ("all places taken", seen(f"{A1}", running={"w", "x", "y", "z"}), ""),
-        ("what is stored is not stored again", seen(f"{A1} {A2}", stored={A1}), A2),
-        ("nor what is under way", seen(f"{A1} {A2}", running={A1}), A2),
-        ("histories first", seen(f"{A1} {B3} {H2}"), H2),
-        ("older timelines go on meanwhile", seen(f"{A1} {B3} {H2}", running={H2}), A1),
-        ("and its own afterwards", seen(f"{B3} {H2}", stored={H2}, histories={2}), B3),
-        ("a timeline without a history waits", seen(f"{A1} {B3}"), A1),
-        ("one refused file does not hold up the others", seen(f"{A1} {A2}", pauses={A1: Backoff(1, 99.0)}), A2),
-        ("its pause ends", seen(f"{A1} {A2}", pauses={A1: Backoff(1, 9.0)}), f"{A1} {A2}"),
-        ("a refused history holds up its timeline", seen(f"{A2} {B3} {H2}", pauses={H2: Backoff(1, 99.0)}), A2),
-        ("a store that fails is left alone", seen(f"{A1} {A2}", store=Backoff(3, 11.0)), ""),
-        ("then one tries it", seen(f"{A1} {A2}", store=Backoff(3, 9.0)), A1),
-        ("and only one", seen(f"{A1} {A2}", store=Backoff(3, 9.0), running={A1}), ""),
+        ("nothing to do", make_state(""), ""),
+        ("in order, whatever the listing's order", make_state(f"{A3} {A1} {A2}"), f"{A1} {A2} {A3}"),
+        ("limited by free upload slots", make_state(f"{A1} {A2} {A3}", running={"x", "y"}), f"{A1} {A2}"),
+        ("no free upload slot", make_state(f"{A1}", running={"w", "x", "y", "z"}), ""),
+        ("stored files are skipped", make_state(f"{A1} {A2}", stored={A1}), A2),
+        ("running uploads are skipped", make_state(f"{A1} {A2}", running={A1}), A2),
+        ("histories first", make_state(f"{A1} {B3} {H2}"), H2),
+        ("older timelines do not wait for a history", make_state(f"{A1} {B3} {H2}", running={H2}), A1),
+        ("a timeline follows its stored history", make_state(f"{B3} {H2}", stored={H2}, histories={2}), B3),
+        ("a timeline without a history waits", make_state(f"{A1} {B3}"), A1),
+        ("one refused file does not hold up the others", make_state(f"{A1} {A2}", pauses={A1: Backoff(1, 99.0)}), A2),
+        ("a file is retried after its backoff", make_state(f"{A1} {A2}", pauses={A1: Backoff(1, 9.0)}), f"{A1} {A2}"),
+        ("a refused history holds up its timeline", make_state(f"{A2} {B3} {H2}", pauses={H2: Backoff(1, 99.0)}), A2),
+        ("no upload during the store's backoff", make_state(f"{A1} {A2}", store=Backoff(3, 11.0)), ""),
+        ("one upload probes the store", make_state(f"{A1} {A2}", store=Backoff(3, 9.0)), A1),
+        ("only one probe runs at a time", make_state(f"{A1} {A2}", store=Backoff(3, 9.0), running={A1}), ""),
     ],
 )
-def test_next_files(what: str, state: ArchiverState, begun: str) -> None:
-    assert [n.text for n in next_files(state, parallel=4, now=10.0)] == begun.split(), what
+def test_next_files(label: str, state: ArchiverState, started: str) -> None:
+    assert [n.text for n in next_files(state, parallel=4, now=10.0)] == started.split(), label
 
 
-def test_a_long_backlog_costs_no_more_for_each_file() -> None:
-    """After an outage of the store. Each file is looked at once: all pairs of 20,000 would take minutes."""
-    asked = 0
+def test_planning_is_linear_in_backlog_size() -> None:
+    """A store outage can leave 20,000 files, and comparing all pairs of them would take minutes."""
+    comparisons = 0
 
     class Counted(str):
         __slots__ = ()
 
         def __eq__(self, other: object) -> bool:
-            nonlocal asked
-            asked += 1
+            nonlocal comparisons
+            comparisons += 1
             return str.__eq__(self, other)
 
         __hash__ = str.__hash__
 
     names = tuple(replace(named(segment_name(1, n * SEGMENT_SIZE)), kind=Counted("segment")) for n in range(2000))
-    begun = next_files(ArchiverState(names), parallel=4, now=10.0)
-    assert begun == names[:4]
-    assert asked < 10 * len(names)
+    started = next_files(ArchiverState(names), parallel=4, now=10.0)
+    assert started == names[:4]
+    assert comparisons < 10 * len(names)
 
 
 @pytest.mark.parametrize(
-    ("state", "wanted"),
+    ("state", "expected"),
     [
-        (seen(A1), ()),
-        (seen(B3), (2,)),
-        (seen(f"{B3} {H2}"), ()),
-        (seen(B3, histories={2}), ()),
-        (seen(B3, stored={B3}), ()),
+        (make_state(A1), ()),
+        (make_state(B3), (2,)),
+        (make_state(f"{B3} {H2}"), ()),
+        (make_state(B3, histories={2}), ()),
+        (make_state(B3, stored={B3}), ()),
     ],
 )
-def test_histories_that_nobody_asked_for(state: ArchiverState, wanted: tuple[int, ...]) -> None:
-    assert wanted_histories(state) == wanted
+def test_histories_neither_ready_nor_stored_are_requested(state: ArchiverState, expected: tuple[int, ...]) -> None:
+    assert wanted_histories(state) == expected
 
 
 names = st.sampled_from([A1, A2, A3, B3, B4, H2, f"{A3}.partial", f"{A1}.00000028.backup"])
@@ -87,24 +87,24 @@ names = st.sampled_from([A1, A2, A3, B3, B4, H2, f"{A3}.partial", f"{A1}.0000002
     st.sets(names), st.sets(names), st.sets(names), st.sets(st.just(2)), st.integers(0, 3), st.floats(0, 20),
     st.dictionaries(names, st.builds(Backoff, st.integers(0, 3), st.floats(0, 20))),
 )  # fmt: skip
-def test_whatever_it_sees(
+def test_plan_invariants_hold_for_any_state(
     ready: set[str], stored: set[str], running: set[str], histories: set[int], failures: int, until: float,
     pauses: dict[str, Backoff],
 ) -> None:  # fmt: skip
     store = Backoff(failures, until if failures else 0.0)
     state = ArchiverState(tuple(named(n) for n in ready), stored, running, histories, pauses, store)
-    begun = [n.text for n in next_files(state, parallel=4, now=10.0)]
-    assert len(begun) == len(set(begun))
-    assert set(begun) <= ready - stored - running
-    assert len(begun) + len(running) <= max(4, len(running))
-    assert H2 not in ready - stored or not {B3, B4} & set(begun)
-    assert {2} <= histories or not {B3, B4} & set(begun)
+    started = [n.text for n in next_files(state, parallel=4, now=10.0)]
+    assert len(started) == len(set(started))
+    assert set(started) <= ready - stored - running
+    assert len(started) + len(running) <= max(4, len(running))
+    assert H2 not in ready - stored or not {B3, B4} & set(started)
+    assert {2} <= histories or not {B3, B4} & set(started)
     if failures:
-        assert len(begun) <= 1
+        assert len(started) <= 1
 
 
 @given(st.integers(0, 100))
-def test_pauses_grow_and_end(failures: int) -> None:
+def test_backoff_grows_up_to_a_limit(failures: int) -> None:
     pause = Backoff(failures).longer(100.0)
     assert pause.failures == failures + 1
     assert 100.5 <= pause.until <= 130.0
