@@ -1,4 +1,4 @@
-"""An archiver as a process of its own beside a real PostgreSQL, and what tests want to know of both."""
+"""Run an archiver process beside a real PostgreSQL server, and inspect the state of both."""
 
 from __future__ import annotations
 
@@ -31,14 +31,14 @@ CLIENT = "/usr/local/bin/matriarch-wal"
 
 @dataclass
 class Archiver:
-    """Started with what PostgreSQL's commands need to reach it."""
+    """An archiver process that `archive_command` and `restore_command` reach through its socket."""
 
     config: ArchiveConfig
     folder: Path
     process: subprocess.Popen[bytes] | None = None
 
     @classmethod
-    def create(cls, folder: Path, store: StoreSpec, pgdata: Path, *, encrypted: bool = True, **how: Any) -> Archiver:
+    def create(cls, folder: Path, store: StoreSpec, pgdata: Path, *, encrypted: bool = True, **kwargs: Any) -> Archiver:
         folder.mkdir(parents=True)
         (folder / "keys").mkdir()
         (folder / "keys" / "k").write_bytes(KEY.secret)
@@ -50,8 +50,8 @@ class Archiver:
             key_folder=str(folder / "keys"),
             socket=str(folder / "s"),
             spool=str(folder / "spool"),
-            leads=how.pop("leads", True),
-            **how,
+            leads=kwargs.pop("leads", True),
+            **kwargs,
         )
         return cls(config, folder)
 
@@ -63,10 +63,10 @@ class Archiver:
                 stdout=log,
                 stderr=log,
             )
-        wait(self.answers, "the archiver listens")
+        wait(self.is_listening, "the archiver listens")
         return self
 
-    def answers(self) -> bool:
+    def is_listening(self) -> bool:
         assert self.process is not None
         assert self.process.poll() is None, self.log
         try:
@@ -104,37 +104,42 @@ class Archiver:
     def store(self) -> Store:
         return open_store(self.config.store)
 
-    def vault(self, *, keys: tuple[Kek, ...] = (KEY,)) -> WalRepository:
+    def repository(self, *, keys: tuple[Kek, ...] = (KEY,)) -> WalRepository:
         system = WalDirectory(Path(self.config.pgdata)).system_identifier()
         return WalRepository(self.store, Keyring(keys, time.time), system=system, cluster=CLUSTER)
 
-    def fetch_mode(self, folder: Path, pgdata: Path, **how: Any) -> Archiver:
-        """A recovery's archiver for the same store."""
+    def fetch_mode(self, folder: Path, pgdata: Path, **kwargs: Any) -> Archiver:
+        """Return an archiver that fetches WAL from the same store for a recovery."""
         folder.mkdir(parents=True)
         config = replace(
-            self.config, pgdata=str(pgdata), socket=str(folder / "s"), spool=str(folder / "spool"), mode="fetch", **how
+            self.config,
+            pgdata=str(pgdata),
+            socket=str(folder / "s"),
+            spool=str(folder / "spool"),
+            mode="fetch",
+            **kwargs,
         )
         return Archiver(config, folder)
 
 
 def archiving(server: Postgres, archiver: Archiver, *more: str, mode: str = "on") -> None:
-    """Settings of a server that archives through `archiver`; started with the next start."""
+    """Configure the server to archive through `archiver`. This takes effect at its next start."""
     with (server.folder / "data" / "postgresql.conf").open("a") as file:
         file.write(f"archive_mode = {mode}\narchive_command = '{archiver.command('push', '--timeout', '20')}'\n")
         file.write("wal_level = replica\nwal_keep_size = 0\n")
-        file.write("autovacuum = off\n")  # on a slow machine it finishes segments that no test counts on
+        file.write("autovacuum = off\n")  # on a slow machine it fills segments that tests do not expect
         file.write("\n".join(more) + "\n")
 
 
 def wait(condition: Callable[[], object], what: str, *, within: float = 60.0) -> None:
     end = time.monotonic() + within
     while not condition():
-        assert time.monotonic() < end, f"not in time: {what}"
+        assert time.monotonic() < end, f"timed out waiting until: {what}"
         time.sleep(0.05)
 
 
 def load(server: Postgres, megabytes: int) -> None:
-    """About that much WAL."""
+    """Generate about `megabytes` of WAL."""
     server.sql(
         f"INSERT INTO load SELECT g, md5(g::text) || repeat(md5((g * 7)::text), 30) FROM "
         f"generate_series(1, {megabytes * 1024}) g"
@@ -142,7 +147,7 @@ def load(server: Postgres, megabytes: int) -> None:
 
 
 def base_backup(server: Postgres, folder: Path) -> None:
-    """Without any WAL: all of it has to come from the archive."""
+    """Take a base backup without WAL, so that a recovery must fetch all WAL from the archive."""
     folder.mkdir()
     subprocess.run(
         [
@@ -172,7 +177,7 @@ def recover(folder: Path, archiver: Archiver, *more: str) -> Postgres:
 
 
 def done(server: Postgres) -> set[str]:
-    """What PostgreSQL counts as archived, as far as it still has it."""
+    """Return the WAL files that PostgreSQL has marked as archived and has not removed yet."""
     folder = server.folder / "data" / "pg_wal" / "archive_status"
     return {f.name.removesuffix(".done") for f in folder.glob("*.done")}
 

@@ -36,5 +36,5 @@ def place(tools: Path, short_folder: Path, request: pytest.FixtureRequest) -> It
 
 @pytest.fixture(scope="session")
 def client(pg_rootfs: Rootfs) -> Path:
-    """The image's own; it is static, so it runs here too."""
+    """The WAL client from the image. It is statically linked, so it also runs on the host."""
     return pg_rootfs.path / CLIENT.lstrip("/")

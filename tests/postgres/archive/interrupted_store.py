@@ -8,11 +8,11 @@ from matriarch.repository.stores.base import Store
 
 
 class Killed(Exception):  # noqa: N818 - reads as what happened
-    """The process, at this call."""
+    """Simulates that the process was killed during a store call."""
 
 
-class Mortal:
-    """A store whose `calls`-th change is the last: it is made, and nobody hears of it."""
+class InterruptedStore:
+    """A store that raises `Killed` after applying its `calls`-th change, before the caller sees the result."""
 
     def __init__(self, store: Store, calls: int) -> None:
         self._store = store

@@ -42,20 +42,20 @@ def test_a_backlog_is_archived_and_replays_to_the_last_commit(place: Path, store
         copies = {n: (server.folder / "data" / "pg_wal" / n).read_bytes() for n in sorted(backlog)[::7]}
         archiver.start()
         wait(lambda: archiver.status()["stored"] >= len(backlog), "all is stored", within=120)
-        wait(lambda: not ready(server), "PostgreSQL knows", within=120)
+        wait(lambda: not ready(server), "PostgreSQL marks the backlog as archived", within=120)
         status = archiver.status()
         assert (status["pending"], status["error"], status["last_name"]) == (0, "", max(backlog))
-        vault = archiver.vault()
+        repository = archiver.repository()
         for name, content in copies.items():
             found = parse(name)
             assert found is not None
-            assert vault.get(found) == content
+            assert repository.get(found) == content
         server.sql("INSERT INTO marks VALUES (-1)", "SELECT pg_switch_wal()")
-        wait(lambda: not ready(server), "the last segment too")
+        wait(lambda: not ready(server), "the last segment is archived")
         memory = peak_memory(archiver)
         assert memory < 256, f"the archiver took {memory} MiB"
         archiver.stop()
-        server.sql("INSERT INTO marks VALUES (-2)")  # this one's segment does not get into the archive
+        server.sql("INSERT INTO marks VALUES (-2)")  # this row's segment is never archived
         expected = server.sql("SELECT n FROM marks WHERE n <> -2 ORDER BY n")
     finally:
         server.stop()
@@ -72,7 +72,7 @@ def test_a_backlog_is_archived_and_replays_to_the_last_commit(place: Path, store
 
 
 def peak_memory(archiver: Archiver) -> int:
-    """MiB that were ever resident."""
+    """Return the archiver's peak resident memory in MiB."""
     assert archiver.process is not None
     text = Path(f"/proc/{archiver.process.pid}/status").read_text()
     return int(text.split("VmHWM:")[1].split()[0]) >> 10
@@ -90,17 +90,17 @@ def test_a_timeline_switch_archives_its_history_first(place: Path, store: StoreS
         standby.stop()
         archiving(standby, archiver, mode="always")
         standby.start()
-        wait(lambda: not ready(primary), "all so far is stored, and the primary knows")
-        first.stop()  # from here on nothing of the primary's is stored any more
+        wait(lambda: not ready(primary), "the primary has archived all finished segments")
+        first.stop()  # the primary archives nothing from here on
         primary.sql("CREATE TABLE marks (n int)")
         for n in range(4):
             primary.sql(f"INSERT INTO marks VALUES ({n})", "SELECT pg_switch_wal()")
         primary.sql("INSERT INTO marks VALUES (99)")  # so that the timeline ends within a segment
         finished = {n for n in ready(primary) if len(n) == 24}
         assert finished
-        wait(lambda: finished <= ready(standby), "the standby holds them back too")
+        wait(lambda: finished <= ready(standby), "the standby also retains the unarchived segments")
         assert not any(n in done(standby) for n in finished)
-        wait(lambda: standby.sql("SELECT n FROM marks WHERE n = 99"), "the standby has all")
+        wait(lambda: standby.sql("SELECT n FROM marks WHERE n = 99"), "the standby has replayed the last row")
         primary.stop(signal.SIGQUIT)
         standby.sql("SELECT pg_promote()")
         standby.sql("INSERT INTO marks VALUES (100)", "SELECT pg_switch_wal()")
@@ -134,10 +134,10 @@ def test_a_server_stops_at_once_while_nothing_can_be_archived(place: Path, store
     kept = ready(server)
     assert kept
     archiver.start()
-    wait(lambda: archiver.status()["stored"] == len(kept), "what was left is stored, although PostgreSQL is down")
+    wait(lambda: archiver.status()["stored"] == len(kept), "the remaining WAL is stored while PostgreSQL is down")
     server.start()
     try:
-        wait(lambda: not ready(server) & kept, "and acknowledged when it runs again")
+        wait(lambda: not ready(server) & kept, "the restarted server marks that WAL as archived")
     finally:
         server.stop()
         archiver.stop()

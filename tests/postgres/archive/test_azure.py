@@ -12,13 +12,13 @@ from tests.postgres.archive.test_archive_and_recover import (
     test_a_backlog_is_archived_and_replays_to_the_last_commit,
     test_a_timeline_switch_archives_its_history_first,
 )
-from tests.postgres.archive.test_expire import test_old_wal_goes_and_the_backup_that_stays_replays_to_the_end
+from tests.postgres.archive.test_expire import test_old_wal_expires_and_the_retained_backup_replays_to_the_end
 from tests.postgres.backup.azurebed import azure_spec
 
 __all__ = [
     "test_a_backlog_is_archived_and_replays_to_the_last_commit",
     "test_a_timeline_switch_archives_its_history_first",
-    "test_old_wal_goes_and_the_backup_that_stays_replays_to_the_end",
+    "test_old_wal_expires_and_the_retained_backup_replays_to_the_end",
 ]
 
 

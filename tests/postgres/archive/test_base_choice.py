@@ -1,4 +1,4 @@
-"""A recovery to what is older than the newest backup, and no backup is named; nor the cluster's folder."""
+"""A recovery that names no backup or cluster folder finds a base backup from before its target."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from matriarch.jobs.spec import JobSpec, RecoverTask, RecoveryTarget, VerifyTask
 from matriarch.repository.crypto.keys import Kek
 from matriarch.repository.spec import LocalStore, StoreSpec
 from tests.postgres.archive.archivebed import CLUSTER, Archiver, archiving, ready, wait
-from tests.postgres.archive.volumes import UID, looked_at, volume_in
+from tests.postgres.archive.volumes import UID, inspect_volume, volume_in
 from tests.postgres.backup import commands
 from tests.postgres.backup.bed import Postgres
 from tests.postgres.backup.commands import matriarch
@@ -23,7 +23,7 @@ from tests.postgres.backup.physbed import physical_backup
 pytestmark = pytest.mark.timeout(240)
 
 
-def test_to_what_is_older_than_the_newest_backup(
+def test_target_before_the_newest_backup_selects_an_older_backup(
     tools: Path, short_folder: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     place = short_folder / "un"
@@ -47,7 +47,7 @@ def test_to_what_is_older_than_the_newest_backup(
         server.sql("INSERT INTO marks VALUES (7)")
         server.sql("SELECT pg_switch_wal()")
         xids = dict(server.sql("SELECT n, xmin::text FROM marks"))
-        ((moment_of_3,),) = server.sql("SELECT pg_xact_commit_timestamp(xmin) FROM marks WHERE n = 3")
+        ((commit_time_of_3,),) = server.sql("SELECT pg_xact_commit_timestamp(xmin) FROM marks WHERE n = 3")
         wait(lambda: not ready(server), "all is archived")
     finally:
         server.stop()
@@ -56,37 +56,37 @@ def test_to_what_is_older_than_the_newest_backup(
     def run(spec: JobSpec) -> Result:
         return asyncio.run(Job(spec, archiver.config.key_folder).run())
 
-    for moment, taken, marks in (
+    for target, expected_backup, marks in (
         (RecoveryTarget(kind="xid", value=xids[3]), first, 4),
         (RecoveryTarget(kind="name", value="half"), first, 6),
         (RecoveryTarget(kind="lsn", value=before_commit), first, 6),
         (RecoveryTarget(kind="lsn", value=lsn), first, 7),
         (RecoveryTarget(kind="xid", value=xids[7]), second, 8),
     ):
-        above = StoreSpec(local=LocalStore(path=str(tmp_path)))
-        told: dict[str, Any] = {"cluster": CLUSTER, "store": above, "keys": ("k",)}
-        checked = run(JobSpec(task="verify", verify=VerifyTask(method="physical", moment=moment), **told))
+        parent_store = StoreSpec(local=LocalStore(path=str(tmp_path)))
+        job_fields: dict[str, Any] = {"cluster": CLUSTER, "store": parent_store, "keys": ("k",)}
+        checked = run(JobSpec(task="verify", verify=VerifyTask(method="physical", moment=target), **job_fields))
         assert checked.ok, checked.message
         assert checked.backup is not None
-        assert (checked.backup.name, checked.backup.folder) == (taken, "store"), moment
-        told["store"] = above.below("store")  # what the restore is told then
-        assert [first in w for w in checked.warnings] == ([True] if moment.kind == "name" else [])
+        assert (checked.backup.name, checked.backup.folder) == (expected_backup, "store"), target
+        job_fields["store"] = parent_store.below("store")  # the recovery Job gets the folder that was found
+        assert [first in w for w in checked.warnings] == ([True] if target.kind == "name" else [])
         volume = volume_in(place)
-        recover = RecoverTask(backup=taken, restore_id=UID, volume=str(volume), moment=moment)
-        done = run(JobSpec(task="recover", recover=recover, **told))
+        recover = RecoverTask(backup=expected_backup, restore_id=UID, volume=str(volume), moment=target)
+        done = run(JobSpec(task="recover", recover=recover, **job_fields))
         assert done.ok, done.message
-        assert looked_at(volume)[0] == list(range(marks))
+        assert inspect_volume(volume)[0] == list(range(marks))
 
-    words = ["--store", str(tmp_path / "store"), "--wal-archive", "--to-directory"]
-    said = matriarch("restore", *words, str(place / "half"), "--target-name", "half", said=True)
-    assert f"the restore uses {first}" in said
-    for option, value in (("xid", xids[3]), ("time", moment_of_3.isoformat()), ("lsn", lsn)):
-        assert first in matriarch("restore", *words, str(place / option), f"--target-{option}", value), option
+    args = ["--store", str(tmp_path / "store"), "--wal-archive", "--to-directory"]
+    output = matriarch("restore", *args, str(place / "half"), "--target-name", "half", stderr=True)
+    assert f"the restore uses {first}" in output
+    for option, value in (("xid", xids[3]), ("time", commit_time_of_3.isoformat()), ("lsn", lsn)):
+        assert first in matriarch("restore", *args, str(place / option), f"--target-{option}", value), option
     monkeypatch.setattr(commands, "KEY", Kek.of(b"o" * 32))
-    assert "WrongKey" in matriarch("restore", *words, str(place / "no"), code=1), "why no backup is good"
+    assert "WrongKey" in matriarch("restore", *args, str(place / "no"), code=1), "the error must give the cause"
 
 
-def test_a_suspect_backup_that_is_accepted_is_taken_where_no_good_one_is_known_to_lead(
+def test_accepted_suspect_backup_is_used_only_if_no_good_one_is_known_to_reach_the_target(
     tools: Path, short_folder: Path, tmp_path: Path
 ) -> None:
     place = short_folder / "su"
@@ -120,11 +120,11 @@ def test_a_suspect_backup_that_is_accepted_is_taken_where_no_good_one_is_known_t
         server.stop()
         archiver.stop()
 
-    words = ["--store", str(tmp_path / "store"), "--wal-archive", "--accept-suspect", "--to-directory"]
+    args = ["--store", str(tmp_path / "store"), "--wal-archive", "--accept-suspect", "--to-directory"]
     taken = {}
     for option, value in (("xid", xid), ("name", "half"), ("time", moment.isoformat()), ("lsn", lsn)):
-        said = matriarch("restore", *words, str(place / option), f"--target-{option}", value)
-        taken[option] = suspect.name in said
+        output = matriarch("restore", *args, str(place / option), f"--target-{option}", value)
+        taken[option] = suspect.name in output
     assert taken == dict.fromkeys(("xid", "name", "time", "lsn"), True)
-    assert good in matriarch("restore", *words, str(place / "later"), "--target-xid", later), "a good one does"
-    assert good in matriarch("restore", *words, str(place / "latest")), "a good one does"
+    assert good in matriarch("restore", *args, str(place / "later"), "--target-xid", later), "prefer the good one"
+    assert good in matriarch("restore", *args, str(place / "latest")), "prefer the good backup"

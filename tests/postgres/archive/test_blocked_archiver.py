@@ -1,4 +1,4 @@
-"""Members as the agent runs them, archiving to nobody who takes it: nothing of the protocol may wait for that."""
+"""Switchover and failover of agent-managed members never wait for a blocked WAL archive."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ async def switch(member: Member, times: int) -> None:
         await member.sql("SELECT pg_switch_wal()")
 
 
-async def test_a_switchover_and_a_failover_without_any_archiver(box: Box) -> None:
+async def test_switchover_and_failover_do_not_wait_for_a_missing_archiver(box: Box) -> None:
     one = await box.primary(archive="on")
     two = await box.standby(2, one, archive="on")
     older = ready(one)
@@ -46,7 +46,7 @@ async def test_a_switchover_and_a_failover_without_any_archiver(box: Box) -> Non
     assert await one.value("SHOW archive_mode") == "always"
     finished = {n for n in ready(one) - older if len(n) == 24}
     assert len(finished) >= 2
-    await eventually(lambda: finished <= ready(two), "the replica holds them back too")
+    await eventually(lambda: finished <= ready(two), "the replica also retains the unarchived segments")
 
     began = time.monotonic()
     assert await one.server.lifecycle.stop("fast")
@@ -63,7 +63,10 @@ async def test_a_switchover_and_a_failover_without_any_archiver(box: Box) -> Non
 
     await two.server.quorum.set_standby_names("")
     await switch(two, 2)
-    await eventually(lambda: {n for n in ready(two) if n.startswith("00000005000")} <= ready(one), "as before")
+    await eventually(
+        lambda: {n for n in ready(two) if n.startswith("00000005000")} <= ready(one),
+        "the former primary retains the new timeline's segments",
+    )
     two.kill()
     began = time.monotonic()
     again = await one.server.promotion.promote(6)
@@ -74,12 +77,12 @@ async def test_a_switchover_and_a_failover_without_any_archiver(box: Box) -> Non
 
 @asynccontextmanager
 async def archiving(member: Member, folder: Path, *, leads: bool) -> AsyncIterator[Archiver]:
-    """Beside the member's own PostgreSQL, which asks nobody here."""
+    """Run an archiver on the member's WAL. The test calls it directly, and PostgreSQL does not."""
 
-    def vault(system: int) -> WalRepository:
+    def open_repository(system: int) -> WalRepository:
         return WalRepository(local(folder), Keyring((KEY,), time.time), system=system, cluster=CLUSTER, level=1)
 
-    archiver = Archiver(WalDirectory(member.paths.pgdata), vault, leads=leads, patience=15.0)
+    archiver = Archiver(WalDirectory(member.paths.pgdata), open_repository, leads=leads, patience=15.0)
     task = asyncio.create_task(archiver.run())
     try:
         yield archiver
@@ -90,7 +93,7 @@ async def archiving(member: Member, folder: Path, *, leads: bool) -> AsyncIterat
 
 
 async def refusals(member: Member, archiver: Archiver) -> dict[str, str]:
-    """Of all that PostgreSQL wants archived, in its order."""
+    """Push all ready files in PostgreSQL's order, and return the reason for each refused file."""
     found = {}
     for name in sorted(ready(member), key=lambda n: (not n.endswith(".history"), n)):
         file = (member.paths.pgdata / "pg_wal" / name).stat()
@@ -100,9 +103,12 @@ async def refusals(member: Member, archiver: Archiver) -> dict[str, str]:
     return found
 
 
-async def test_what_replicas_mark_at_a_failover_is_no_matter_of_dispute(box: Box, tmp_path: Path) -> None:
-    """In the middle of a segment, by a number beyond the next: each of two replicas marks the segment that was left,
-    and the histories of nothing. The old primary had gone on in that segment, and stored it whole."""
+async def test_files_that_replicas_mark_ready_at_a_failover_cause_no_conflict(box: Box, tmp_path: Path) -> None:
+    """The failover happens in the middle of a segment, and skips timeline numbers.
+
+    Both replicas mark the abandoned segment and the history files of the skipped timelines as ready. The old primary
+    has written more to that segment, and has archived all of it.
+    """
     one = await box.primary(archive="on")
     others = [await box.standby(n, one, archive="on") for n in (2, 3, 4)]
     await switch(one, 2)
@@ -110,9 +116,9 @@ async def test_what_replicas_mark_at_a_failover_is_no_matter_of_dispute(box: Box
     two, three, four = others
     lsn = await one.value("SELECT pg_current_wal_flush_lsn()::text")
     for member in others:
-        await eventually(lambda m=member: m.value(f"SELECT pg_last_wal_replay_lsn() >= '{lsn}'"), "all have it")
+        await eventually(lambda m=member: m.value(f"SELECT pg_last_wal_replay_lsn() >= '{lsn}'"), "WAL is replayed")
     for (pid,) in await one.sql("SELECT pid FROM pg_stat_replication"):
-        os.kill(pid, signal.SIGSTOP)  # what it writes now nobody receives
+        os.kill(pid, signal.SIGSTOP)  # no replica receives the WAL that follows
     await one.sql("SELECT pg_logical_emit_message(false, 'unseen', repeat('x', 100000))")
     await one.sql("SELECT pg_switch_wal()")
     async with archiving(one, tmp_path, leads=True) as archiver:
@@ -131,13 +137,13 @@ async def test_what_replicas_mark_at_a_failover_is_no_matter_of_dispute(box: Box
     async with archiving(two, tmp_path, leads=True) as archiver:
         assert await refusals(two, archiver) == {}
     for member in (three, four):
-        await eventually(lambda m=member: {last, fork, "00000004.history"} <= ready(m), "it marks what it received")
+        await eventually(lambda m=member: {last, fork, "00000004.history"} <= ready(m), "the files are marked ready")
         async with archiving(member, tmp_path, leads=False) as archiver:
             assert await refusals(member, archiver) == {}
             assert archiver.report().reason == ""
 
 
-async def test_switching_it_off_lets_the_wal_go_before_the_restart(box: Box) -> None:
+async def test_disabling_archiving_releases_wal_before_the_restart(box: Box) -> None:
     one = await box.primary(archive="on")
     await switch(one, 3)
     assert len(ready(one)) >= 3
@@ -153,8 +159,8 @@ async def test_switching_it_off_lets_the_wal_go_before_the_restart(box: Box) -> 
     assert await one.value("SHOW archive_mode") == "off"
 
 
-async def test_a_segment_is_ended_once(box: Box) -> None:
-    """For a restore to a moment ago: what was committed lies before the LSN, in a file that can be stored."""
+async def test_end_segment_makes_committed_wal_ready_for_archiving(box: Box) -> None:
+    """A restore to a recent time needs all commits to precede the returned LSN, in a finished segment."""
     one = await box.primary(archive="on")
     await one.sql("CREATE TABLE t (i int)")
     committed = await one.value("SELECT pg_current_wal_lsn()::text")

@@ -1,4 +1,4 @@
-"""WAL that goes from real stores: killed at every step, and the backup that stays replays to the last commit."""
+"""WAL expiry on real stores survives a kill at every step, and the retained backup replays to the last commit."""
 
 from __future__ import annotations
 
@@ -17,25 +17,25 @@ from matriarch.repository import catalog
 from matriarch.repository.spec import StoreSpec
 from matriarch.repository.stores.base import Store
 from tests.postgres.archive.archivebed import KEY, Archiver, archiving, ready, wait
-from tests.postgres.archive.interrupted_store import Killed, Mortal
+from tests.postgres.archive.interrupted_store import InterruptedStore, Killed
 from tests.postgres.backup.bed import Postgres
 from tests.postgres.backup.physbed import physical_backup, physical_restore
 
 
 def run(store: Store, window: timedelta | None = None) -> tuple[WalRetentionStep, tuple[str, ...]]:
-    """One run, begun anew after a kill at each of its changes."""
+    """Run one expiry step, killing it after each change and restarting it until it is complete."""
     while True:
-        looked = expire.plan_expiry(store, [KEY], window)
+        planned = expire.plan_expiry(store, [KEY], window)
         try:
-            turn = expire.apply_expiry(Mortal(store, 1), looked)  # type: ignore[arg-type]  # a store, by delegation
+            turn = expire.apply_expiry(InterruptedStore(store, 1), planned)  # type: ignore[arg-type]  # a store, by delegation
         except Killed:
-            if looked.turn.step is WalRetentionStep.DELETE:
+            if planned.turn.step is WalRetentionStep.DELETE:
                 continue
-            return looked.turn.step, ()
+            return planned.turn.step, ()
         return turn.step, turn.gone
 
 
-def test_old_wal_goes_and_the_backup_that_stays_replays_to_the_end(
+def test_old_wal_expires_and_the_retained_backup_replays_to_the_end(
     place: Path, store: StoreSpec, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     server = Postgres(place / "p").create()
@@ -44,51 +44,51 @@ def test_old_wal_goes_and_the_backup_that_stays_replays_to_the_end(
     archiving(server, archiver)
     server.start()
     archiver.start()
-    where = archiver.store
+    repository = archiver.store
     try:
         server.sql("CREATE TABLE marks (n int)")
-        first = physical_backup(where, server, key=KEY)
+        first = physical_backup(repository, server, key=KEY)
         for n in range(3):
             server.sql(f"INSERT INTO marks VALUES ({n})", "SELECT pg_switch_wal()")
         wait(lambda: not ready(server), "all is stored")
-        assert run(where) == (WalRetentionStep.MARK, ()), "only what lies before the first backup"
-        second = physical_backup(where, server, key=KEY)
+        assert run(repository) == (WalRetentionStep.MARK, ()), "only WAL before the first backup is marked"
+        second = physical_backup(repository, server, key=KEY)
         for n in range(3, 5):
             server.sql(f"INSERT INTO marks VALUES ({n})", "SELECT pg_switch_wal()")
-        wait(lambda: not ready(server), "the rest too")
+        wait(lambda: not ready(server), "the remaining WAL is stored")
     finally:
         archiver.stop()
         server.stop()
     assert first.body.physical is not None
     assert second.body.physical is not None
-    before = restorable(where, [KEY])
+    before = restorable(repository, [KEY])
     assert [(r.backup, r.gap) for r in before.recovery.reaches] == [(first.body.id, ""), (second.body.id, "")]
-    of_second = before.recovery.reaches[1]
-    names = [s.name.text for s in read_listing(where).files]
+    second_reach = before.recovery.reaches[1]
+    names = [s.name.text for s in read_listing(repository).files]
 
-    # The mark is young; then a backup is running; then there is no doubt and time has passed.
-    catalog.delete_backup(where, first.manifest)
-    assert run(where)[0] is WalRetentionStep.WAIT
-    monkeypatch.setattr(wal_retention, "WAIT", timedelta(minutes=-1))  # S3 tells whole seconds
-    where.put(catalog.marker_key("abc"), b"{}")
-    assert run(where)[0] is WalRetentionStep.UNMARK
-    assert "is running" in (expire.plan_expiry(where, [KEY], None).plan.frozen or "")
-    where.delete(catalog.marker_key("abc"))
-    assert [s.name.text for s in read_listing(where).files] == names
-    assert run(where, timedelta(days=1))[0] is WalRetentionStep.NOTHING  # the window has all of it
-    assert run(where)[0] is WalRetentionStep.MARK
-    run(where)
-    begin = segment_name(1, expire.plan_expiry(where, [KEY], None).archive.backups[0].start)
-    left = [s.name.text for s in read_listing(where).files]
+    # Nothing is deleted while the mark is recent or a backup is running. After that, the marked WAL is deleted.
+    catalog.delete_backup(repository, first.manifest)
+    assert run(repository)[0] is WalRetentionStep.WAIT
+    monkeypatch.setattr(wal_retention, "WAIT", timedelta(minutes=-1))  # S3 timestamps have whole seconds
+    repository.put(catalog.marker_key("abc"), b"{}")
+    assert run(repository)[0] is WalRetentionStep.UNMARK
+    assert "is running" in (expire.plan_expiry(repository, [KEY], None).plan.frozen or "")
+    repository.delete(catalog.marker_key("abc"))
+    assert [s.name.text for s in read_listing(repository).files] == names
+    assert run(repository, timedelta(days=1))[0] is WalRetentionStep.NOTHING  # the window covers all WAL
+    assert run(repository)[0] is WalRetentionStep.MARK
+    run(repository)
+    begin = segment_name(1, expire.plan_expiry(repository, [KEY], None).archive.backups[0].start)
+    left = [s.name.text for s in read_listing(repository).files]
     assert left == [n for n in names if n[:24] >= begin]
     assert 3 <= len(left) < len(names)
-    assert run(where)[0] in (WalRetentionStep.UNMARK, WalRetentionStep.NOTHING)
-    assert where.get(expire.MARK) is None
-    assert restorable(where, [KEY]).recovery.reaches == (of_second,)
+    assert run(repository)[0] in (WalRetentionStep.UNMARK, WalRetentionStep.NOTHING)
+    assert repository.get(expire.MARK) is None
+    assert restorable(repository, [KEY]).recovery.reaches == (second_reach,)
 
     fetcher = archiver.fetch_mode(place / "f", place / "r" / "data")
     fetch = fetcher.command("fetch", "--timeout", "30")
-    physical_restore(where, place / "r" / "data", keys=(KEY,), restore_command=fetch)
+    physical_restore(repository, place / "r" / "data", keys=(KEY,), restore_command=fetch)
     with (place / "r" / "data" / "postgresql.conf").open("a") as file:
         file.write(f"unix_socket_directories = '{place / 'r'}'\narchive_mode = off\n")
     fetcher.start()
@@ -100,10 +100,10 @@ def test_old_wal_goes_and_the_backup_that_stays_replays_to_the_end(
     finally:
         restored.stop()
         fetcher.stop()
-    # A segment that is lost is named.
-    lost = next(s for s in read_listing(where).files if s.name.text == segment_name(1, of_second.last - 1))
-    middle = segment_name(1, of_second.last - 1 - (1 << 24))
-    where.delete(lost.key.replace(lost.name.text, middle))
-    (gap,) = restorable(where, [KEY]).recovery.gaps
+    # The gap report names a lost segment.
+    lost = next(s for s in read_listing(repository).files if s.name.text == segment_name(1, second_reach.last - 1))
+    middle = segment_name(1, second_reach.last - 1 - (1 << 24))
+    repository.delete(lost.key.replace(lost.name.text, middle))
+    (gap,) = restorable(repository, [KEY]).recovery.gaps
     assert f"{middle} is missing" in gap
-    assert format_lsn(of_second.last) != format_lsn(restorable(where, [KEY]).recovery.reaches[0].last)
+    assert format_lsn(second_reach.last) != format_lsn(restorable(repository, [KEY]).recovery.reaches[0].last)

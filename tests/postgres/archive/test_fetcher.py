@@ -1,4 +1,4 @@
-"""What a recovery is given: the very file, or a status by which PostgreSQL stops; `missing` only when it is."""
+"""A fetch returns the exact file, or a status that stops PostgreSQL. Only an absent file is reported as missing."""
 
 from __future__ import annotations
 
@@ -21,14 +21,14 @@ HISTORY = named("00000002.history")
 
 @pytest.fixture
 def archiver(place: Path, store: StoreSpec, tools: Path) -> Iterator[Archiver]:
-    """An archive of eight segments, a partial and a history, and a recovery's archiver for it."""
+    """A fetching archiver for an archive with eight segments, a partial segment and a history file."""
     data = DataFolder(place / "d")
     found = Archiver.create(place / "a", store, data.root, mode="fetch", prefetch=4 * SEGMENT_SIZE)
-    vault = found.vault()
+    repository = found.repository()
     for n, name in enumerate(NAMES, 1):
-        vault.put(name, wal(1, n, fill=bytes([n])))
-    vault.put(named(f"{segment_name(1, 9 * SEGMENT_SIZE)}.partial"), wal(1, 9))
-    vault.put(HISTORY, b"1\t0/9000000\tpromoted\n")
+        repository.put(name, wal(1, n, fill=bytes([n])))
+    repository.put(named(f"{segment_name(1, 9 * SEGMENT_SIZE)}.partial"), wal(1, 9))
+    repository.put(HISTORY, b"1\t0/9000000\tpromoted\n")
     found.start()
     try:
         yield found
@@ -46,7 +46,7 @@ def fetch(client: Path, archiver: Archiver, name: object, target: Path, *, secon
     return done.returncode, done.stderr
 
 
-def test_every_name_exactly(client: Path, archiver: Archiver, place: Path) -> None:
+def test_fetch_returns_only_the_file_with_the_exact_name(client: Path, archiver: Archiver, place: Path) -> None:
     target = place / "RECOVERYXLOG"
     for n, name in enumerate(NAMES, 1):
         assert fetch(client, archiver, name, target) == (0, "")
@@ -65,12 +65,12 @@ def test_every_name_exactly(client: Path, archiver: Archiver, place: Path) -> No
     assert fetch(client, archiver, "backup_label", target)[0] == 200
 
 
-def test_it_reads_ahead_and_no_further_than_it_may(client: Path, archiver: Archiver, place: Path) -> None:
+def test_prefetch_stays_within_its_limit(client: Path, archiver: Archiver, place: Path) -> None:
     spool = Path(archiver.config.spool)
     assert fetch(client, archiver, NAMES[0], place / "x")[0] == 0
-    wait(lambda: {f.name for f in spool.iterdir()} == {n.text for n in NAMES[1:5]}, "four more are there")
-    assert fetch(client, archiver, NAMES[6], place / "x")[0] == 0  # it went elsewhere
-    wait(lambda: {f.name for f in spool.iterdir()} == {NAMES[7].text}, "what was left behind is gone")
+    wait(lambda: {f.name for f in spool.iterdir()} == {n.text for n in NAMES[1:5]}, "four segments are prefetched")
+    assert fetch(client, archiver, NAMES[6], place / "x")[0] == 0  # the recovery skips ahead
+    wait(lambda: {f.name for f in spool.iterdir()} == {NAMES[7].text}, "the skipped segments are removed")
 
 
 @pytest.mark.parametrize("how", ["altered", "truncated", "empty", "swapped"])
@@ -89,7 +89,7 @@ def test_a_damaged_object_is_refused(client: Path, archiver: Archiver, place: Pa
     assert not (Path(archiver.config.spool) / NAMES[2].text).exists()
 
 
-def test_without_an_archiver_nothing_is_missing(client: Path, archiver: Archiver, place: Path) -> None:
+def test_unreachable_archiver_is_not_reported_as_a_missing_file(client: Path, archiver: Archiver, place: Path) -> None:
     archiver.stop()
     began = time.monotonic()
     code, text = fetch(client, archiver, NAMES[0], place / "x", seconds=1)
@@ -97,8 +97,8 @@ def test_without_an_archiver_nothing_is_missing(client: Path, archiver: Archiver
     assert time.monotonic() - began < 5
 
 
-def test_a_recovery_stops_at_a_damaged_object_and_goes_on_when_it_is_repaired(place: Path, store: StoreSpec) -> None:
-    """It must never open with the commits before the damage, as if those after it had never been."""
+def test_recovery_stops_at_a_damaged_object_and_resumes_after_repair(place: Path, store: StoreSpec) -> None:
+    """The server must never open with only the commits that precede the damage."""
     server = Postgres(place / "p").create()
     server.stop()
     archiver = Archiver.create(place / "a", store, server.folder / "data").start()
@@ -120,7 +120,7 @@ def test_a_recovery_stops_at_a_damaged_object_and_goes_on_when_it_is_repaired(pl
     archiver.store.put(victim, whole[:-1])
     fetcher = archiver.fetch_mode(place / "f", place / "r" / "data").start()
     restored = recover(place / "r", fetcher)
-    with pytest.raises(AssertionError):  # PostgreSQL ended, before anybody could read from it
+    with pytest.raises(AssertionError):  # PostgreSQL exits before it accepts a connection
         restored.start()
     restored.process = None
     assert "is damaged" in (place / "r" / "log").read_text()

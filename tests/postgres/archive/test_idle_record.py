@@ -19,7 +19,7 @@ from matriarch.decide.restore.recovery_window import IdleRecord
 from matriarch.jobs.spec import RecoveryTarget
 from matriarch.repository.crypto.keys import Kek
 from tests.postgres.archive.archivebed import KEY, Archiver, archiving, ready, wait
-from tests.postgres.archive.volumes import World, looked_at, volume_in
+from tests.postgres.archive.volumes import World, inspect_volume, volume_in
 from tests.postgres.backup.bed import Postgres
 from tests.postgres.backup.commands import matriarch
 from tests.postgres.backup.physbed import physical_backup, started
@@ -103,16 +103,16 @@ def test_recovery_into_the_idle_period_from_the_store_alone(source, place, base)
     def recover(time, volume=None):
         return world.run(RecoveryTarget(kind="time", value=time.isoformat()), volume)
 
-    write_idle_record(archiver.vault(keys=()), record)
+    write_idle_record(archiver.repository(keys=()), record)
     assert recover(idle).reason == "TargetTooLate", "an unencrypted record may be forged"
     store.put(IDLE_RECORD.key(encrypted=True), b"damaged")
     assert recover(idle).reason == "TargetTooLate"
-    write_idle_record(archiver.vault(), replace(record, segment=f"{record.segment[:-2]}FF"))
+    write_idle_record(archiver.repository(), replace(record, segment=f"{record.segment[:-2]}FF"))
     assert recover(idle).reason == "TargetTooLate", "segments before the record are missing"
-    write_idle_record(archiver.vault(), record)
+    write_idle_record(archiver.repository(), record)
     assert recover(record.until + timedelta(seconds=1)).reason == "TargetTooLate"
     assert recover(idle, volume := volume_in(place)).ok
-    assert looked_at(volume)[0] == [1, 2]
+    assert inspect_volume(volume)[0] == [1, 2]
     rotate(store, [KEY], new := Kek.generate())
     assert restorable(store, [new]).windows[-1][1] == record.until
 
@@ -140,7 +140,7 @@ def test_a_drill_does_not_count_the_idle_period_as_lost(source, place, tmp_path)
     opened = physical_backup(archiver.store, server)
     server.sql("INSERT INTO marks VALUES (1)", SWITCH, "SELECT pg_sleep(0.1)")
     wait(lambda: not ready(server), "all is archived")
-    write_idle_record(archiver.vault(), record := inspect_open_segment(server))
+    write_idle_record(archiver.repository(), record := inspect_open_segment(server))
     result = drill(parse_store(str(place / "store"), None), tmp_path / "drill", opened, archive=True)
     assert result.ok, result.message
     expected = datetime.fromisoformat(result.drill.started) - record.until

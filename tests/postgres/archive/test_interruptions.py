@@ -1,4 +1,4 @@
-"""Whatever happens to the archiver and to the store: what PostgreSQL counts as archived is stored as it was written."""
+"""Every file that PostgreSQL marks as archived is stored intact, despite archiver kills and store outages."""
 
 from __future__ import annotations
 
@@ -22,19 +22,19 @@ KEPT = "wal_keep_size = 4GB"  # nothing is recycled, so that everything can be c
 
 
 def compare(server: Postgres, archiver: Archiver) -> int:
-    """How many files PostgreSQL counts as archived, each of them equal in the store."""
-    vault = archiver.vault()
+    """Compare every file that is marked as archived with its stored copy, and return their number."""
+    repository = archiver.repository()
     compared = 0
     for text in sorted(done(server)):
         name = parse(text)
         assert name is not None
         written = (server.folder / "data" / "pg_wal" / text).read_bytes()
-        assert vault.get(name) == written, text
+        assert repository.get(name) == written, text
         compared += 1
     return compared
 
 
-def test_sigkill_at_random_moments(place: Path, store: StoreSpec) -> None:
+def test_archived_wal_survives_random_sigkills(place: Path, store: StoreSpec) -> None:
     seed = int(os.environ.get("SEED", "0")) or random.randrange(1, 1 << 30)
     print("seed", seed)
     rng = random.Random(seed)
@@ -61,7 +61,7 @@ def test_sigkill_at_random_moments(place: Path, store: StoreSpec) -> None:
             time.sleep(rng.uniform(0.05, 0.8))
             archiver.stop(signal.SIGKILL)
             kills += 1
-            for text in done(server):  # at this very moment
+            for text in done(server):  # before a restart can repair anything
                 name = parse(text)
                 assert name is not None
                 assert archiver.store.size(name.key(encrypted=True)), text
@@ -83,7 +83,7 @@ def own_server(tmp_path: Path):  # type: ignore[no-untyped-def]  # a generator o
         yield server
 
 
-def test_a_store_that_stops_hangs_and_comes_back(place: Path, tmp_path: Path, own_server: S3Server) -> None:
+def test_archiving_resumes_after_the_store_stops_and_hangs(place: Path, tmp_path: Path, own_server: S3Server) -> None:
     store = StoreSpec(s3=s3_spec(own_server, "backups", tmp_path / "credentials"))
     server = Postgres(place / "p").create()
     server.stop()
@@ -96,7 +96,7 @@ def test_a_store_that_stops_hangs_and_comes_back(place: Path, tmp_path: Path, ow
         load(server, 40)
         own_server.stop()
         load(server, 60)
-        wait(lambda: (said := archiver.status())["error"] and said["pending"], "it says what is wrong")
+        wait(lambda: (report := archiver.status())["error"] and report["pending"], "the status reports the error")
         assert archiver.status()["reason"] == "StoreUnavailable"
         before = done(server)
         time.sleep(3)

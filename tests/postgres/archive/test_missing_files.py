@@ -1,4 +1,4 @@
-"""A file that is gone from the archive: named when it is looked for, and no recovery is begun that would need it."""
+"""A file that is missing from the archive is reported by name, and a recovery that needs it is refused."""
 
 from __future__ import annotations
 
@@ -15,10 +15,10 @@ from tests.postgres.archive.archivebed import KEY, Archiver, archiving, ready, w
 from tests.postgres.backup.bed import Postgres
 from tests.postgres.backup.physbed import physical_backup
 
-A_SECOND = 2.2  # and what makes it one by the store's clock, which is written down once a second and tells whole ones
+STORE_CLOCK_TICK = 2.2  # at least one second on the store's clock, which has whole seconds and may lag by one
 
 
-def test_a_segment_or_a_history_that_is_gone(place: Path, store: StoreSpec) -> None:
+def test_missing_segment_or_history_file_blocks_recovery(place: Path, store: StoreSpec) -> None:
     server = Postgres(place / "p").create()
     server.stop()
     archiver = Archiver.create(place / "a", store, server.folder / "data").start()
@@ -30,43 +30,43 @@ def test_a_segment_or_a_history_that_is_gone(place: Path, store: StoreSpec) -> N
         for n in range(4):
             server.sql(f"INSERT INTO marks VALUES ({n})", "SELECT pg_switch_wal()")
         server.stop()
-        (server.folder / "data" / "standby.signal").touch()  # a failover, as far as WAL knows
+        (server.folder / "data" / "standby.signal").touch()  # looks like a failover in the WAL
         server.start()
         server.sql("SELECT pg_promote()")
-        wait(lambda: not ready(server), "what is left of the older timeline too")
-        time.sleep(A_SECOND)
+        wait(lambda: not ready(server), "the rest of the old timeline is archived")
+        time.sleep(STORE_CLOCK_TICK)
         server.sql("INSERT INTO marks VALUES (9)")
         ((last,),) = server.sql("SELECT max(pg_xact_commit_timestamp(xmin)) FROM marks")
-        time.sleep(A_SECOND)
+        time.sleep(STORE_CLOCK_TICK)
         server.sql("SELECT pg_switch_wal()", "INSERT INTO marks VALUES (10)", "SELECT pg_switch_wal()")
         wait(lambda: not ready(server), "all is archived")
     finally:
         server.stop()
         archiver.stop()
-    where = archiver.store
+    repository = archiver.store
 
     def refusal(target: Target) -> str:
         with pytest.raises(MatriarchError) as error:
-            require_route(read_archive(where, (KEY,)), opened.body, target)
+            require_route(read_archive(repository, (KEY,)), opened.body, target)
         return str(error.value)
 
-    keys = sorted(e.key for e in where.list("wal"))
-    assert restorable(where, [KEY]).recovery.gaps == ()
+    keys = sorted(e.key for e in repository.list("wal"))
+    assert restorable(repository, [KEY]).recovery.gaps == ()
     targets = (Target("latest"), Target("time", last.isoformat()))
     for target in targets:
-        require_route(read_archive(where, (KEY,)), opened.body, target)
+        require_route(read_archive(repository, (KEY,)), opened.body, target)
     segments = [k for k in keys if k.startswith("wal/00000001/") and len(Path(k).name.partition(".")[0]) == 24]
     history = next(k for k in keys if k.endswith("00000002.history.zst.enc"))
-    of_the_backup = [k for k in segments if "backup" not in k and "partial" not in k]
-    # The history first: what is put back is newer by the store, and so is what the archive seems to reach.
-    for victim in (history, of_the_backup[-2]):
-        whole = where.get(victim)
+    full_segments = [k for k in segments if "backup" not in k and "partial" not in k]
+    # Test the history file first: a rewritten object gets a newer timestamp, which moves the archive's apparent end.
+    for victim in (history, full_segments[-2]):
+        whole = repository.get(victim)
         assert whole is not None
-        where.delete(victim)
+        repository.delete(victim)
         name = Path(victim).name.removesuffix(".zst.enc")
-        assert any(name in gap for gap in restorable(where, [KEY]).recovery.gaps), name
+        assert any(name in gap for gap in restorable(repository, [KEY]).recovery.gaps), name
         for target in targets:
             assert name in refusal(target), (name, target)
-        where.put(victim, whole)
+        repository.put(victim, whole)
         for target in targets:
-            require_route(read_archive(where, (KEY,)), opened.body, target)
+            require_route(read_archive(repository, (KEY,)), opened.body, target)

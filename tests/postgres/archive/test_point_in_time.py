@@ -1,4 +1,4 @@
-"""A physical backup and the archive, restored by the command line to a second, a name, and the end; over a failover."""
+"""Point-in-time recovery (PITR) with the CLI, across a failover: to a time, a restore point and the end of WAL."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ def insert(server: Postgres, numbers: range) -> None:
 
 @pytest.mark.parametrize("kind", ["local", "gcs", "azure"])
 @pytest.mark.core
-def test_to_a_second_to_a_name_and_to_the_end(
+def test_restore_reaches_a_time_a_restore_point_and_the_end_of_wal(
     kind: str, place: Path, tmp_path: Path, request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     where = str(tmp_path / "store")
@@ -67,7 +67,7 @@ def test_to_a_second_to_a_name_and_to_the_end(
         insert(server, range(12))
         server.sql("SELECT pg_create_restore_point('half')")
         server.stop()
-        (server.folder / "data" / "standby.signal").touch()  # a failover, as far as WAL knows
+        (server.folder / "data" / "standby.signal").touch()  # looks like a failover in the WAL
         server.start()
         server.sql("SELECT pg_promote()")
         insert(server, range(12, 24))
@@ -78,31 +78,31 @@ def test_to_a_second_to_a_name_and_to_the_end(
         server.stop()
         archiver.stop()
 
-    def restore(folder: Path, *words: str, code: int = 0) -> str:
+    def restore(folder: Path, *args: str, code: int = 0) -> str:
         data = ["--store", where, "--to-directory", str(folder / "data"), "--wal-archive"]
         # The client is in the image's file system, where it is not on the PATH of this machine.
         fetch = f"{CLIENT} --socket {wal_socket(folder / 'data')} --timeout 30 fetch %f %p"
-        return matriarch("restore", *data, "--restore-command", fetch, *words,
+        return matriarch("restore", *data, "--restore-command", fetch, *args,
                          code=code)  # fmt: skip
 
     folder = place / "r"
-    for moment, says in (
+    for target_time, expected_error in (
         (datetime.now(UTC) + SECOND, "after the newest archived WAL: the recovery window is"),
         (datetime.fromisoformat(opened.body.finished) - SECOND, "the first one ended at"),
     ):
-        assert says in restore(folder, "--target-time", moment.isoformat(), code=1)
+        assert expected_error in restore(folder, "--target-time", target_time.isoformat(), code=1)
         assert not folder.exists()
 
     first = min(commits.values())
     last = max(commits.values())
-    moment = first + (last - first) * random.random()  # another one each time
-    until = sorted(n for n, at in commits.items() if at <= moment)
-    for words, expected in (
-        (("--target-time", f"{moment:%Y-%m-%d %H:%M:%S.%f}+00"), until),
+    target_time = first + (last - first) * random.random()  # differs on every run
+    rows_until_target = sorted(n for n, at in commits.items() if at <= target_time)
+    for args, expected in (
+        (("--target-time", f"{target_time:%Y-%m-%d %H:%M:%S.%f}+00"), rows_until_target),
         (("--target-name", "half"), list(range(12))),
         ((), list(range(24))),
     ):
-        restore(folder, *words)
+        restore(folder, *args)
         fetcher = subprocess.Popen(
             [sys.executable, "-m", "matriarch.cli.main", "wal", "--store", where,
              "--directory", str(folder / "data")],
@@ -110,13 +110,13 @@ def test_to_a_second_to_a_name_and_to_the_end(
         )  # fmt: skip
         restored = started(folder)
         try:
-            assert rows(restored) == expected, words
-            # A name of the first timeline is passed before the second one begins; ours is the newest all the same.
-            assert restored.sql("SELECT timeline_id FROM pg_control_checkpoint()") == [(3,)], words
-            assert restored.sql("SHOW archive_mode") == [("off",)], "a copy archives among the original's files"
+            assert rows(restored) == expected, args
+            # The restore point precedes timeline 2, but the restored server must still start timeline 3.
+            assert restored.sql("SELECT timeline_id FROM pg_control_checkpoint()") == [(3,)], args
+            assert restored.sql("SHOW archive_mode") == [("off",)], "a copy must not write to its source's archive"
         finally:
             restored.stop()
             fetcher.send_signal(signal.SIGINT)
             assert fetcher.wait(30) == 0
-        assert sorted(p.name for p in folder.iterdir()) == ["data", "log"], "something of the recovery is left"
+        assert sorted(p.name for p in folder.iterdir()) == ["data", "log"], "the recovery left files behind"
         shutil.rmtree(folder)

@@ -1,4 +1,4 @@
-"""Who subscribes at another server goes on alone: a copy never asks for the slot that its source reads."""
+"""A recovered copy of a subscriber never uses the replication slot that its source reads."""
 
 from __future__ import annotations
 
@@ -20,12 +20,12 @@ from tests.postgres.backup.bed import KEY, Postgres
 from tests.postgres.backup.physbed import physical_backup
 
 pytestmark = pytest.mark.timeout(240)
-ORIGINS = 12  # more than the 10 of a server without settings
+ORIGINS = 12  # more than the default limit of 10
 
 
 @pytest.fixture
 def subscribed(place: Path) -> tuple[Postgres, StoreSpec]:
-    """A stopped server with a subscription that is at work, and its backup."""
+    """A stopped server with an enabled subscription, and the store that has its backup."""
     server = Postgres(place / "p").create()
     server.stop()
     with (server.folder / "data" / "postgresql.conf").open("a") as file:
@@ -54,7 +54,7 @@ def subscribed(place: Path) -> tuple[Postgres, StoreSpec]:
 def recovered(
     store: StoreSpec, place: Path, *, replaced: ClusterIdentity | None = None
 ) -> tuple[Result, list[tuple[object, ...]]]:
-    """What the Job says, and the subscriptions of the server that it made."""
+    """Run the recovery Job. Return its result and the subscriptions of the recovered server."""
     volume = place / "v"
     keys = place / "keys"
     for folder in (volume, keys):
@@ -70,7 +70,7 @@ def recovered(
     spec = JobSpec(task="recover", cluster=CLUSTER, store=store, keys=("k",), recover=task)
     result = asyncio.run(Job(spec, str(keys)).run())
     assert result.ok, result.message
-    assert asyncio.run(Job(spec, str(keys)).run()) == result  # killed before its word was heard
+    assert asyncio.run(Job(spec, str(keys)).run()) == result  # as if the first result was lost
     (made,) = volume.glob("pgdata*")
     made.rename(volume / "data")
     with (volume / "data" / "postgresql.conf").open("a") as file:
@@ -86,18 +86,18 @@ STAGING = ClusterIdentity(namespace="staging", name="orders", uid="2222-3333", s
 
 
 @pytest.mark.parametrize("replaced", [None, STAGING], ids=["new", "in place of another"])
-def test_a_copy_neither_asks_for_its_source_s_slot_nor_can_drop_it(
+def test_copy_disables_subscriptions_and_detaches_them_from_their_slots(
     subscribed: tuple[Postgres, StoreSpec], place: Path, replaced: ClusterIdentity | None
 ) -> None:
     result, found = recovered(subscribed[1], place, replaced=replaced)
     assert found == [("s", False, None)]
-    (said,) = result.warnings
-    assert "shop.s" in said
-    assert "slot_name" in said
+    (warning,) = result.warnings
+    assert "shop.s" in warning
+    assert "slot_name" in warning
 
 
 @pytest.mark.parametrize("known", ["uid", "system"])
-def test_in_place_a_person_decides_whether_the_publisher_s_next_changes_fit(
+def test_in_place_recovery_disables_subscriptions_and_keeps_their_slots(
     subscribed: tuple[Postgres, StoreSpec], place: Path, known: str
 ) -> None:
     store = subscribed[1]
@@ -105,9 +105,9 @@ def test_in_place_a_person_decides_whether_the_publisher_s_next_changes_fit(
     own = replace(STAGING, system_identifier=system) if known == "system" else replace(STAGING, uid=CLUSTER.uid)
     result, found = recovered(store, place, replaced=own)
     assert found == [("s", False, "orders")]
-    (said,) = result.warnings
-    assert "shop.s" in said
-    assert "not sent again" in said
+    (warning,) = result.warnings
+    assert "shop.s" in warning
+    assert "not sent again" in warning
 
 
 def test_a_database_that_an_import_closed_is_reported(place: Path) -> None:

@@ -1,4 +1,4 @@
-"""A physical backup and its archive become the data of a new cluster's first instance: by the Job, killed anywhere."""
+"""The recovery Job fills a new cluster's first volume from a physical backup and its archive, even if it is killed."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ from matriarch.postgres.restore_marker import MARK, restored_by
 from matriarch.repository.ownership import OWNER
 from matriarch.repository.spec import LocalStore, StoreSpec
 from tests.postgres.archive.archivebed import Archiver, archiving, ready, wait
-from tests.postgres.archive.volumes import UID, World, looked_at, volume_in
+from tests.postgres.archive.volumes import UID, World, inspect_volume, volume_in
 from tests.postgres.backup.bed import Postgres
 from tests.postgres.backup.physbed import building_unlogged_index, physical_backup
 
@@ -47,13 +47,13 @@ def world(tools: Path, short_folder: Path, tmp_path_factory: pytest.TempPathFact
     try:
         server.sql("CREATE TABLE marks (n int)")
         server.sql("CREATE TABLE bulk AS SELECT repeat(md5(g::text), 30) AS t FROM generate_series(1, 100000) g")
-        server.sql("VACUUM FREEZE bulk")  # a pack of it that nothing changes afterwards
+        server.sql("VACUUM FREEZE bulk")  # so that one of its packs never changes afterwards
         with building_unlogged_index(server, place / "built"):
             opened = physical_backup(archiver.store, server)
         _insert(server, range(12))
         server.sql("SELECT pg_create_restore_point('half')")
         server.stop()
-        (server.folder / "data" / "standby.signal").touch()  # a failover, as far as WAL knows
+        (server.folder / "data" / "standby.signal").touch()  # looks like a failover in the WAL
         server.start()
         server.sql("SELECT pg_promote()")
         _insert(server, range(12, 24))
@@ -73,17 +73,17 @@ def _insert(server: Postgres, numbers: range) -> None:
         time.sleep(0.02)
 
 
-def test_exactly_what_was_committed_before_a_random_moment(world: World) -> None:
+def test_random_target_time_restores_exactly_the_earlier_commits(world: World) -> None:
     first = min(world.commits.values())
     last = max(world.commits.values())
-    moment = first + (last - first) * random.random()  # another one each time
-    wish = RecoveryTarget(kind="time", value=moment.isoformat())
-    checked = world.run(wish, None)
+    moment = first + (last - first) * random.random()  # differs on every run
+    target = RecoveryTarget(kind="time", value=moment.isoformat())
+    checked = world.run(target, None)
     assert checked.ok, checked.message
     assert checked.backup is not None
     assert checked.backup.name == world.opened.body.file
     volume = volume_in(world.place)
-    done = world.run(wish, volume)
+    done = world.run(target, volume)
     assert done.ok, done.message
     assert done.recover is not None
     expected = world.until(moment)
@@ -91,19 +91,19 @@ def test_exactly_what_was_committed_before_a_random_moment(world: World) -> None
         assert done.recover.last_commit is not None
         reached = datetime.fromisoformat(done.recover.last_commit)
         assert abs(reached - max(world.commits[n] for n in expected)) < timedelta(milliseconds=5)
-    assert sorted(p.name for p in volume.iterdir()) == ["lock", "pgdata"], "something of the recovery is left"
+    assert sorted(p.name for p in volume.iterdir()) == ["lock", "pgdata"], "the recovery left files behind"
     assert restored_by((volume / "pgdata" / MARK).read_text()) == UID
-    marks, server = looked_at(volume)
+    marks, server = inspect_volume(volume)
     assert marks == expected
-    assert server["stamps"] == len(expected), "the times of commits are part of the data"
+    assert server["stamps"] == len(expected), "commit timestamps must be restored"
     assert server["system"] == done.recover.system_identifier != world.opened.body.origin.system_identifier
     assert (server["timeline"], server["recovering"]) == (done.recover.timeline, False)
 
-    again = world.run(wish, volume)  # a Job whose result was lost
+    again = world.run(target, volume)  # a Job whose result was lost
     assert again.recover == done.recover
-    other = world.run(wish, volume, restore_id="another")
+    other = world.run(target, volume, restore_id="another")
     assert (other.reason, exit_code(other)) == (Reason.TARGET_NOT_EMPTY, Exit.REFUSED)
-    assert looked_at(volume)[0] == expected
+    assert inspect_volume(volume)[0] == expected
 
 
 @pytest.mark.parametrize(
@@ -115,12 +115,12 @@ def test_exactly_what_was_committed_before_a_random_moment(world: World) -> None
         pytest.param(RecoveryTarget(), range(0), id="the backup itself"),
     ],
 )
-def test_to_other_targets(world: World, moment: RecoveryTarget, expected: range) -> None:
+def test_recovery_stops_at_other_kinds_of_target(world: World, moment: RecoveryTarget, expected: range) -> None:
     volume = volume_in(world.place)
     done = world.run(moment, volume)
     assert done.ok, done.message
     assert done.recover is not None
-    marks, server = looked_at(volume)
+    marks, server = inspect_volume(volume)
     assert marks == list(expected)
     assert server["timeline"] == done.recover.timeline > 1
     physical = world.opened.body.physical
@@ -128,7 +128,7 @@ def test_to_other_targets(world: World, moment: RecoveryTarget, expected: range)
     assert parse_lsn(done.recover.lsn) >= parse_lsn(physical.stop_lsn)
 
 
-def test_what_cannot_be_reached_is_refused_and_nothing_is_written(world: World) -> None:
+def test_unreachable_target_is_refused_and_nothing_is_written(world: World) -> None:
     ended = datetime.fromisoformat(world.opened.body.finished)
     late = datetime.now(UTC) + timedelta(seconds=5)
     early = ended - timedelta(seconds=5)
@@ -148,7 +148,7 @@ def test_what_cannot_be_reached_is_refused_and_nothing_is_written(world: World) 
     assert [p.name for p in volume.iterdir()] == ["lock"]
 
 
-def test_one_changed_byte_of_the_archive_is_named_and_not_tried_again(world: World) -> None:
+def test_corrupt_segment_is_reported_by_name_and_not_retried(world: World) -> None:
     store = world.archiver.store
     victim = max(e.key for e in store.list("wal/00000001") if "backup" not in e.key and "partial" not in e.key)
     whole = store.get(victim)
@@ -169,8 +169,8 @@ def test_one_changed_byte_of_the_archive_is_named_and_not_tried_again(world: Wor
 
 
 @pytest.mark.parametrize("how", ["another digit", "no JSON"])
-def test_a_damaged_mark_of_the_folder_blocks_no_restore(world: World, how: str) -> None:
-    """Every history looks like another system's by it, and the backups name theirs too."""
+def test_damaged_owner_file_does_not_block_a_restore(world: World, how: str) -> None:
+    """By the damaged file, every history file belongs to another system. But the backups record the system too."""
     store = world.archiver.store
     whole = store.get(OWNER)
     assert whole is not None
@@ -188,8 +188,8 @@ def test_a_damaged_mark_of_the_folder_blocks_no_restore(world: World, how: str) 
         store.put(OWNER, whole)
 
 
-def test_a_moment_after_the_last_commit_is_not_taken_for_reached(world: World) -> None:
-    """Archived WAL ends after it by the store's clock, and nobody knows what was committed in the next segment."""
+def test_target_after_the_last_archived_commit_is_not_reached(world: World) -> None:
+    """By the store's clock the archive ends after the target, but the next segment may hold earlier commits."""
     moment = max(world.commits.values()) + timedelta(seconds=1)
     volume = volume_in(world.place)
     missed = world.run(RecoveryTarget(kind="time", value=moment.isoformat()), volume)
@@ -198,26 +198,26 @@ def test_a_moment_after_the_last_commit_is_not_taken_for_reached(world: World) -
     assert not (volume / "pgdata").exists(), "an instance would start on it"
 
 
-def test_a_moment_after_the_last_commit_is_reached_where_the_source_vouches_for_it(world: World) -> None:
-    """Its primary said, after that moment, where its WAL was."""
-    moment = max(world.commits.values()) + timedelta(days=1)  # nothing that is archived is as new
-    wish = RecoveryTarget(kind="time", value=moment.isoformat())
-    assert world.run(wish, None).reason == Reason.TARGET_TOO_LATE
-    checked = world.run(wish, None, written=world.ended)
+def test_source_wal_position_makes_a_target_after_the_last_commit_reachable(world: World) -> None:
+    """The source's primary reported its WAL position after the target time."""
+    moment = max(world.commits.values()) + timedelta(days=1)  # later than all archived WAL
+    target = RecoveryTarget(kind="time", value=moment.isoformat())
+    assert world.run(target, None).reason == Reason.TARGET_TOO_LATE
+    checked = world.run(target, None, written=world.ended)
     assert checked.ok, checked.message
     volume = volume_in(world.place)
-    done = world.run(wish, volume, written=world.ended)
+    done = world.run(target, volume, written=world.ended)
     assert done.ok, done.message
     assert done.recover is not None
     assert done.recover.last_commit is not None
     reached = datetime.fromisoformat(done.recover.last_commit)
     assert abs(reached - max(world.commits.values())) < timedelta(milliseconds=5)
     assert parse_lsn(done.recover.lsn) >= parse_lsn(world.ended.lsn)
-    assert looked_at(volume)[0] == list(range(24))
+    assert inspect_volume(volume)[0] == list(range(24))
 
 
-def test_what_is_archived_after_the_decision_does_not_come_in(world: World) -> None:
-    """The source went on: a moment between two commits, of which the later one lies before the vouched end."""
+def test_commits_after_the_target_are_not_replayed(world: World) -> None:
+    """The source kept writing: one commit lies between the target and the WAL position that it reported."""
     commits = sorted(world.commits.items(), key=lambda c: c[1])
     (_, before), (_, after) = commits[-2:]
     volume = volume_in(world.place)
@@ -225,16 +225,16 @@ def test_what_is_archived_after_the_decision_does_not_come_in(world: World) -> N
         RecoveryTarget(kind="time", value=(before + (after - before) / 2).isoformat()), volume, written=world.ended
     )
     assert done.ok, done.message
-    assert looked_at(volume)[0] == list(range(23))
+    assert inspect_volume(volume)[0] == list(range(23))
 
 
-def test_killed_at_random_it_leaves_nothing_that_passes_as_data(world: World) -> None:
-    wish = RecoveryTarget(kind="latest")
+def test_killed_recovery_leaves_no_partial_data_directory(world: World) -> None:
+    target = RecoveryTarget(kind="latest")
     volume = volume_in(world.place)
     environment = {
         **os.environ,
         "PYTHONPATH": "operator",
-        "MATRIARCH_JOB": world.spec(wish, volume).to_json(),
+        "MATRIARCH_JOB": world.spec(target, volume).to_json(),
         "MATRIARCH_KEY_FOLDER": world.archiver.config.key_folder,
         "MATRIARCH_TERMINATION_LOG": str(volume.with_suffix(".log")),
     }
@@ -252,50 +252,50 @@ def test_killed_at_random_it_leaves_nothing_that_passes_as_data(world: World) ->
         _end_postmaster(volume / "pgdata.new")  # a container ends with its first process
         if (volume / "pgdata").exists():
             break
-    done = world.run(wish, volume)
+    done = world.run(target, volume)
     assert done.ok, done.message
     assert kills or (volume / "pgdata" / MARK).exists()
-    assert looked_at(volume)[0] == list(range(24))
+    assert inspect_volume(volume)[0] == list(range(24))
     assert done.recover is not None
     assert json.loads((volume / "pgdata" / MARK).read_text())["result"]["timeline"] == done.recover.timeline
 
 
-def test_in_place_what_is_there_is_read_and_not_touched(world: World) -> None:
-    """The data of now, on which a server crashed; beside it, what was before. An agent exchanges them, not the Job."""
+def test_in_place_recovery_reuses_existing_data_without_changing_it(world: World) -> None:
+    """The Job restores next to the data directory of a crashed server. The agent swaps the directories later."""
     volume = volume_in(world.place)
     now = world.run(RecoveryTarget(kind="latest"), volume)
     assert now.ok, now.message
     (volume / "pgdata" / "postmaster.pid").write_text("1\n")
     (volume / "pgdata.new").mkdir()
     before = _digests(volume / "pgdata")
-    wish = RecoveryTarget(kind="name", value="half")
-    refused = world.run(wish, volume, restore_id="other")
-    assert refused.reason == Reason.TARGET_NOT_EMPTY, "not without being told that it replaces"
-    done = world.run(wish, volume, restore_id="other", replaces=True)
+    target = RecoveryTarget(kind="name", value="half")
+    refused = world.run(target, volume, restore_id="other")
+    assert refused.reason == Reason.TARGET_NOT_EMPTY, "existing data requires replaces=True"
+    done = world.run(target, volume, restore_id="other", replaces=True)
     assert done.ok, done.message
     assert done.recover is not None
-    assert done.recover.reused > 50 << 20, "what nobody changed is fetched"
+    assert done.recover.reused > 50 << 20, "unchanged data was downloaded"
     assert _digests(volume / "pgdata") == before
     assert sorted(p.name for p in volume.iterdir() if p.name.startswith("pgdata")) == [
         "pgdata",
         "pgdata.restored-other",
     ]
-    again = world.run(wish, volume, restore_id="other", replaces=True)
-    assert again.recover == done.recover, "done already, and told again"
+    again = world.run(target, volume, restore_id="other", replaces=True)
+    assert again.recover == done.recover, "a repeated Job must report the same result"
     (volume / "pgdata").rename(volume / "pgdata.before-other")
     (volume / "pgdata.restored-other").rename(volume / "pgdata")
-    assert looked_at(volume)[0] == list(range(12))
+    assert inspect_volume(volume)[0] == list(range(12))
 
 
-def test_killed_at_random_in_place_the_data_is_as_it_was(world: World) -> None:
+def test_killed_in_place_recovery_leaves_existing_data_unchanged(world: World) -> None:
     volume = volume_in(world.place)
     assert world.run(RecoveryTarget(kind="latest"), volume).ok
     before = _digests(volume / "pgdata")
-    wish = RecoveryTarget(kind="name", value="half")
+    target = RecoveryTarget(kind="name", value="half")
     environment = {
         **os.environ,
         "PYTHONPATH": "operator",
-        "MATRIARCH_JOB": world.spec(wish, volume, restore_id="other", replaces=True).to_json(),
+        "MATRIARCH_JOB": world.spec(target, volume, restore_id="other", replaces=True).to_json(),
         "MATRIARCH_KEY_FOLDER": world.archiver.config.key_folder,
         "MATRIARCH_TERMINATION_LOG": str(volume.with_suffix(".log")),
     }
@@ -311,8 +311,10 @@ def test_killed_at_random_in_place_the_data_is_as_it_was(world: World) -> None:
         _end_postmaster(volume / "pgdata.new")
         assert _digests(volume / "pgdata") == before
         beside = volume / "pgdata.restored-other"
-        assert not beside.exists() or restored_by((beside / MARK).read_text()) == "other", "half of it passes as whole"
-    assert world.run(wish, volume, restore_id="other", replaces=True).ok
+        assert not beside.exists() or restored_by((beside / MARK).read_text()) == "other", (
+            "a partial restore looks complete"
+        )
+    assert world.run(target, volume, restore_id="other", replaces=True).ok
     assert _digests(volume / "pgdata") == before
 
 

@@ -1,6 +1,7 @@
-"""WAL over a real S3 server, with a fault at each request: stored once and as it was, or said to be not stored.
+"""WAL archiving on a real S3 server, with a fault injected at each request.
 
-The calls of archiver and fetcher to their vault are struck one by one, each as a process that has just begun.
+A file is either stored once and intact, or reported as not stored. Each call that the archiver and the fetcher make
+to the WAL repository is tested as in a newly started process.
 """
 
 from __future__ import annotations
@@ -21,7 +22,7 @@ from matriarch.repository.stores.base import Store
 from matriarch.repository.stores.s3 import S3
 from tests.postgres.archive.archivebed import CLUSTER, KEY
 from tests.postgres.backup.faultbed import Place, count, proxy, rounds
-from tests.postgres.backup.faultproxy import PASSING, Fault, FaultProxy
+from tests.postgres.backup.faultproxy import TRANSIENT, Fault, FaultProxy
 from tests.unit.support.archive_world import SYSTEM, named, wal
 
 __all__ = ["proxy"]
@@ -36,33 +37,33 @@ FILES: dict[WalName, bytes] = {
 }
 
 
-def vault(store: Store) -> WalRepository:
-    """A process that has just begun: it knows no data key."""
+def open_repository(store: Store) -> WalRepository:
+    """Open the repository like a newly started process, with no cached data key."""
     return WalRepository(store, Keyring((KEY,), time.time), system=SYSTEM, cluster=CLUSTER)
 
 
 def push(store: S3) -> None:
-    where = vault(store)
-    where.claim()
+    repository = open_repository(store)
+    repository.claim()
     for name, data in FILES.items():
-        where.put(name, data)
+        repository.put(name, data)
 
 
 def push_again(store: S3) -> None:
-    """What is there already, as after a kill between the store's answer and PostgreSQL's being told."""
+    """Push files that are already stored, as after a kill between the upload and the reply to PostgreSQL."""
     for name, data in FILES.items():
-        assert vault(store).put(name, data) == 0
+        assert open_repository(store).put(name, data) == 0
 
 
 def confirm(store: S3) -> None:
     for name, data in FILES.items():
-        assert vault(store).confirm(name, data)
+        assert open_repository(store).confirm(name, data)
 
 
 def fetch(store: S3) -> None:
     for name, data in FILES.items():
-        assert vault(store).get(name) == data
-    assert vault(store).get(named(segment_name(1, 3 * SEGMENT_SIZE))) is None
+        assert open_repository(store).get(name) == data
+    assert open_repository(store).get(named(segment_name(1, 3 * SEGMENT_SIZE))) is None
 
 
 CALLS: dict[str, Callable[[S3], None]] = {
@@ -76,7 +77,7 @@ CALLS: dict[str, Callable[[S3], None]] = {
 @pytest.fixture
 def fresh(proxy: FaultProxy, s3server: S3Server, tmp_path: Path) -> Callable[[str], Place]:
     filled = Place(proxy, s3server, tmp_path, f"{tmp_path.name}-filled")
-    push(filled.straight)
+    push(filled.direct)
     made: list[Place] = []
 
     def make(call: str) -> Place:
@@ -87,50 +88,50 @@ def fresh(proxy: FaultProxy, s3server: S3Server, tmp_path: Path) -> Callable[[st
     return make
 
 
-def everything_is_there(place: Place) -> None:
-    place.proxy.calm()
-    fetch(place.straight)
-    assert len([*place.straight.list("wal")]) == len(FILES)
+def assert_all_files_stored(place: Place) -> None:
+    place.proxy.clear_faults()
+    fetch(place.direct)
+    assert len([*place.direct.list("wal")]) == len(FILES)
 
 
 @pytest.mark.parametrize("share", [25, None], ids=["some", "every"])
 @pytest.mark.parametrize("call", CALLS)
-def test_a_fault_that_passes(call: str, share: int | None, fresh: Callable[[str], Place]) -> None:
+def test_transient_fault_is_retried(call: str, share: int | None, fresh: Callable[[str], Place]) -> None:
     place = fresh(call)
-    requests = count(place, lambda: CALLS[call](place.struck()))
+    requests = count(place, lambda: CALLS[call](place.proxied()))
     assert requests >= len(FILES)
-    for at, fault in rounds(requests, PASSING, share):
+    for at, fault in rounds(requests, TRANSIENT, share):
         place = fresh(call)
-        place.proxy.strike(at, fault)
-        CALLS[call](place.struck())
-        assert len(place.proxy.struck) == 1, (at, fault)
-        everything_is_there(place)
+        place.proxy.inject(at, fault)
+        CALLS[call](place.proxied())
+        assert len(place.proxy.faulted) == 1, (at, fault)
+        assert_all_files_stored(place)
 
 
 @pytest.mark.parametrize("call", CALLS)
-def test_a_fault_that_stays(call: str, fresh: Callable[[str], Place]) -> None:
-    """What was acknowledged is there, nothing is said to be missing, and the next try finds its own."""
+def test_lasting_fault_is_reported_and_a_retry_succeeds(call: str, fresh: Callable[[str], Place]) -> None:
+    """Acknowledged files stay stored, no file is reported as missing, and a retry recognizes its own uploads."""
     place = fresh(call)
-    requests = count(place, lambda: CALLS[call](place.struck()))
+    requests = count(place, lambda: CALLS[call](place.proxied()))
     for at, fault in rounds(requests, (Fault.DENIED, Fault.SLOW_DOWN, Fault.LOST), 9):
         place = fresh(call)
-        place.proxy.strike(at, fault, for_good=True)
+        place.proxy.inject(at, fault, persistent=True)
         kind, reason = (Refused, "CredentialsRefused") if fault is Fault.DENIED else (Unavailable, "StoreUnavailable")
         with pytest.raises(kind) as error:
-            CALLS[call](place.struck())
+            CALLS[call](place.proxied())
         assert getattr(error.value, "reason", "") == reason
-        place.proxy.calm()
-        CALLS[call](place.struck())
-        everything_is_there(place)
+        place.proxy.clear_faults()
+        CALLS[call](place.proxied())
+        assert_all_files_stored(place)
 
 
-def test_two_servers_and_a_lost_answer_are_still_a_split_brain(fresh: Callable[[str], Place]) -> None:
-    """Looking for one's own object must not take another's for it."""
+def test_split_brain_is_detected_despite_a_lost_response(fresh: Callable[[str], Place]) -> None:
+    """A writer that checks whether its upload succeeded must not accept another server's object."""
     for fault in (Fault.LATE_ERROR, Fault.LOST, Fault.STALLED, Fault.SLOW_DOWN):
         place = fresh("fetch")
-        place.proxy.strike(1, fault, of=lambda r: r.method == "PUT")
+        place.proxy.inject(1, fault, matching=lambda r: r.method == "PUT")
         with pytest.raises(Refused) as error:
-            vault(place.struck()).put(SEGMENT, wal(1, 1, fill=b"other"))
+            open_repository(place.proxied()).put(SEGMENT, wal(1, 1, fill=b"other"))
         assert error.value.reason == "SplitBrain"
-        assert len(place.proxy.struck) == 1
-        everything_is_there(place)
+        assert len(place.proxy.faulted) == 1
+        assert_all_files_stored(place)

@@ -1,4 +1,4 @@
-"""A cluster that was lost while it stored several files: a later one is there, and an earlier one never came."""
+"""Recovery of a cluster that was lost during parallel uploads: a later segment is archived, an earlier one is not."""
 
 from __future__ import annotations
 
@@ -14,14 +14,16 @@ from matriarch.jobs.spec import RecoveryTarget, WalPoint
 from matriarch.postgres.lsn import SEGMENT_SIZE, format_lsn, segment_start
 from matriarch.repository.spec import LocalStore, StoreSpec
 from tests.postgres.archive.archivebed import Archiver, archiving, ready, wait
-from tests.postgres.archive.volumes import World, looked_at, volume_in
+from tests.postgres.archive.volumes import World, inspect_volume, volume_in
 from tests.postgres.backup.bed import Postgres
 from tests.postgres.backup.physbed import physical_backup
 
 pytestmark = pytest.mark.timeout(240)
 
 
-def test_what_lies_before_the_hole_is_restored(place: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_recovery_restores_up_to_a_gap_at_the_end_of_the_archive(
+    place: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     server = Postgres(place / "p").create()
     server.stop()
     archiver = Archiver.create(place / "a", StoreSpec(local=LocalStore(path=str(tmp_path))), server.folder / "data")
@@ -49,7 +51,7 @@ def test_what_lies_before_the_hole_is_restored(place: Path, tmp_path: Path, monk
     assert whole is not None
     store.delete(victim)
 
-    late = threading.Timer(2, store.put, (victim, whole))  # it was on its way
+    late = threading.Timer(2, store.put, (victim, whole))  # an upload that was still in flight
     late.start()
     checked = world.run(RecoveryTarget(kind="latest"), None)
     late.join()
@@ -58,18 +60,18 @@ def test_what_lies_before_the_hole_is_restored(place: Path, tmp_path: Path, monk
 
     monkeypatch.setattr(recovery_plan, "HOLE_WAIT", 0.0)
     assert world.run(RecoveryTarget(kind="latest"), None, written=world.ended).reason == Reason.WAL_MISSING, (
-        "its source lives"
+        "a gap is an error while the source is running"
     )
     checked = world.run(RecoveryTarget(kind="latest"), None)
     assert checked.ok, checked.message
     assert f"{hole} is not in the archive" in checked.warnings[0]
-    for moment in (RecoveryTarget(kind="latest"), RecoveryTarget(kind="lsn", value=format_lsn(segment_start(hole)))):
+    for target in (RecoveryTarget(kind="latest"), RecoveryTarget(kind="lsn", value=format_lsn(segment_start(hole)))):
         volume = volume_in(place)
-        done = world.run(moment, volume)
+        done = world.run(target, volume)
         assert done.ok, done.message
-        assert looked_at(volume)[0] == [0, 1, 2]
+        assert inspect_volume(volume)[0] == [0, 1, 2]
         assert done.recover is not None
-        assert hole in done.recover.not_restored if moment.kind == "latest" else not done.recover.not_restored
+        assert hole in done.recover.not_restored if target.kind == "latest" else not done.recover.not_restored
     assert files[4] in world.run(RecoveryTarget(), None).not_restored, "the latest backup, without its WAL"
     assert not world.run(RecoveryTarget(), None, backup=opened.body.id).not_restored
 
@@ -79,7 +81,7 @@ def test_what_lies_before_the_hole_is_restored(place: Path, tmp_path: Path, monk
     assert world.run(RecoveryTarget(kind="latest"), volume_in(place)).recover.not_restored == ""
     monkeypatch.setattr(job_handlers, "await_archived", lambda *_: False)  # five minutes
     late_source = world.run(RecoveryTarget(kind="latest"), None, written=world.ended)
-    assert late_source.reason == Reason.WAL_MISSING, "it has what the archive will get"
+    assert late_source.reason == Reason.WAL_MISSING, "the source has WAL that is not archived yet"
     assert "a target time" in late_source.message
     failed_over = world.run(RecoveryTarget(kind="latest"), None, written=WalPoint(timeline=2, lsn=end))
-    assert failed_over.reason == Reason.WAL_MISSING, "also where the archive has nothing of its timeline yet"
+    assert failed_over.reason == Reason.WAL_MISSING, "the source's new timeline is not archived yet"

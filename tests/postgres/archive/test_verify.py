@@ -1,4 +1,4 @@
-"""`matriarch verify`: one changed byte in any object of a store is found, and what it means is said."""
+"""`matriarch verify` finds one changed byte in any object of a store, and reports the consequences."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ PREFIX = "prod/orders"
 
 @dataclass(frozen=True)
 class World:
-    """Every kind of object there is, at `prod/orders` of a store, and another cluster's backup beside it."""
+    """A store with every kind of object under `prod/orders`, and a backup of another cluster beside it."""
 
     root: Path
     ids: dict[str, str]
@@ -42,10 +42,10 @@ class World:
     def folder(self) -> Path:
         return self.root / PREFIX
 
-    def one(self, pattern: str) -> Path:
-        """The biggest, so that of several it is not the one with nothing in it."""
-        wanted = pattern.format(**self.ids)
-        return max(self.folder.glob(wanted), key=lambda p: (p.stat().st_size, p.name))
+    def largest(self, pattern: str) -> Path:
+        """Return the largest file that matches, so that the test does not pick an empty one."""
+        expanded = pattern.format(**self.ids)
+        return max(self.folder.glob(expanded), key=lambda p: (p.stat().st_size, p.name))
 
 
 @pytest.fixture(scope="module")
@@ -66,37 +66,37 @@ def world(tools: Path, short_folder: Path, tmp_path_factory: pytest.TempPathFact
         server.sql("CREATE TABLE t AS SELECT i, md5(i::text) w FROM generate_series(1, 9000) i", database="app")
         full, _ = incremental(store, server)
         server.sql("UPDATE t SET w = 'x' WHERE i = 1")
-        changes, own = incremental(store, server)
-        assert own.type == "incremental"
-        gone = make_backup(store, server, servers=[server.server()])
+        changes, increment = incremental(store, server)
+        assert increment.type == "incremental"
+        deleted = make_backup(store, server, servers=[server.server()])
         plain = make_backup(store, server, servers=[server.server()])
         with pytest.MonkeyPatch.context() as patched:
             patched.setattr(large_tables, "LEAST", 0)
             task = {"form": "directory", "jobs": 2}
-            apart = make_backup(store, server, servers=[server.server()], task=task)
-        lineage.delete(store, gone.manifest)
+            directory = make_backup(store, server, servers=[server.server()], task=task)
+        lineage.delete(store, deleted.manifest)
         for _ in range(3):
             server.sql("INSERT INTO t VALUES (0, 'y')", "SELECT pg_switch_wal()")
         server.stop()
-        (server.folder / "data" / "standby.signal").touch()  # a failover, as far as WAL knows
+        (server.folder / "data" / "standby.signal").touch()  # looks like a failover in the WAL
         server.start()
         server.sql("SELECT pg_promote()")
         time.sleep(0.5)
         server.sql("INSERT INTO t VALUES (0, 'z')", "SELECT pg_switch_wal()")
         wait(lambda: not ready(server), "all is archived")
         key_rotation.rotate(store, [KEY], OTHER)
-        beside = open_store(StoreSpec(local=LocalStore(path=str(root), prefix="prod/other")))
-        make_backup(beside, server, servers=[server.server()])
+        other_store = open_store(StoreSpec(local=LocalStore(path=str(root), prefix="prod/other")))
+        make_backup(other_store, server, servers=[server.server()])
     finally:
         server.stop()
         archiver.stop()
-    made = {"full": full, "changes": changes, "plain": plain, "apart": apart}
+    made = {"full": full, "changes": changes, "plain": plain, "apart": directory}
     return World(root, {name: opened.body.id for name, opened in made.items()})
 
 
-def verify(store: Path | str, *words: str, key: Kek | None = KEY) -> Result:
+def verify(store: Path | str, *args: str, key: Kek | None = KEY) -> Result:
     environment = {"BACKUP_ENCRYPTION_KEY": key.secret.hex() if key is not None else None}  # type: ignore[attr-defined]
-    return CliRunner().invoke(app, ["verify", "--store", str(store), *words], env=environment)
+    return CliRunner().invoke(app, ["verify", "--store", str(store), *args], env=environment)
 
 
 @contextmanager
@@ -112,7 +112,7 @@ def flipped(file: Path, at: int) -> Iterator[None]:
         file.write_bytes(before)
 
 
-def test_all_of_it_is_read_below_any_prefix(world: World) -> None:
+def test_verify_reads_all_clusters_below_a_prefix(world: World) -> None:
     done = verify(world.root)
     assert done.exit_code == 0, done.output
     assert f"{world.root}/prod/orders:" in done.stdout
@@ -121,26 +121,26 @@ def test_all_of_it_is_read_below_any_prefix(world: World) -> None:
     (whole, files) = re.findall(r"(\d+) of (\d+) WAL files are intact", done.stdout)[0]
     assert whole == files == str(len(list((world.folder / "wal").glob("*/*"))))
     assert "Any point in time from 20" in done.stdout
-    (told, other) = json.loads(verify(world.root, "--all", "-o", "json").stdout)["clusters"]
-    assert (told["whole"], len(told["backups"]), len(other["backups"])) == (True, 4, 1)
-    assert verify(world.folder, key=OTHER).exit_code == 0, "the key that was added opens all of it"
+    (report, other) = json.loads(verify(world.root, "--all", "-o", "json").stdout)["clusters"]
+    assert (report["whole"], len(report["backups"]), len(other["backups"])) == (True, 4, 1)
+    assert verify(world.folder, key=OTHER).exit_code == 0, "the added key must decrypt every object"
 
 
-def test_from_the_root_of_a_bucket(
+def test_verify_works_from_the_root_of_a_bucket(
     world: World, s3server: S3Server, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     s3server.make_bucket("everything")
     bucket = Path(s3server.folder) / "data" / "everything"
-    there = s3(s3server, "everything", tmp_path / "c", prefix="")
-    for entry in (here := local(world.root)).list(""):
-        there.put(entry.key, here.get(entry.key) or b"")
+    remote_store = s3(s3server, "everything", tmp_path / "c", prefix="")
+    for entry in (local_store := local(world.root)).list(""):
+        remote_store.put(entry.key, local_store.get(entry.key) or b"")
     monkeypatch.setenv("AWS_ACCESS_KEY_ID", s3server.access_key)
     monkeypatch.setenv("AWS_SECRET_ACCESS_KEY", s3server.secret_key)
     where = ("s3://everything", "--endpoint", s3server.endpoint, "--max-rate", "900Mi")
     done = verify(*where)
     assert done.exit_code == 0, done.output
     assert "s3://everything/prod/other:" in done.stdout
-    segment = world.one("wal/00000001/" + "[0-9A-F]" * 24 + ".zst.enc").relative_to(world.root)
+    segment = world.largest("wal/00000001/" + "[0-9A-F]" * 24 + ".zst.enc").relative_to(world.root)
     with flipped(bucket / segment, -20):
         done = verify(*where)
     assert done.exit_code == 1
@@ -159,24 +159,24 @@ def test_from_the_root_of_a_bucket(
         pytest.param("physical/{changes}/*.pack*", id="incremental"),
         pytest.param("logical/*{plain}.sql*", id="logical"),
         pytest.param("logical/*{apart}/before.sql*", id="directory"),
-        pytest.param("logical/*{apart}/0*", id="beside it"),
+        pytest.param("logical/*{apart}/0*", id="directory part"),
         pytest.param("manifests/*-{plain}.json", id="manifest"),
         pytest.param("tombstones/*", id="deleted"),
     ],
 )
 def test_a_changed_byte_is_found(world: World, pattern: str) -> None:
-    file = world.one(pattern)
+    file = world.largest(pattern)
     size = file.stat().st_size
     slots, seal = (max(0, file.read_bytes().find(name)) for name in (b'"wrapped"', b'"hmac"'))
     for at in {0, slots + 15, seal + 15, random.randrange(size), size - 1}:
         with flipped(file, at):
             done = verify(world.folder)
         assert done.exit_code == 1, f"byte {at} of {file}: {done.output}"
-        said = (file.name, "was written without its key")  # the second of a backup, which it names
-        assert any(words in done.output for words in said), f"byte {at}: {done.output}"
+        expected_texts = (file.name, "was written without its key")  # the second message names the backup instead
+        assert any(text in done.output for text in expected_texts), f"byte {at}: {done.output}"
 
 
-def test_what_damage_means_for_what_can_be_restored(world: World) -> None:
+def test_report_shows_how_damage_limits_recovery(world: World) -> None:
     names = sorted(p for p in (world.folder / "wal/00000001").iterdir() if re.fullmatch(r"[0-9A-F]{24}\..*", p.name))
     segments = [p for p in names if p.name.count(".") == 2]
     with flipped(segments[-1], -20):
@@ -185,40 +185,40 @@ def test_what_damage_means_for_what_can_be_restored(world: World) -> None:
     assert segments[-1].name in line
     assert re.search(r"Recovery from backup \S+, \S+ cannot continue past 20\S+ \(0/[0-9A-F]+\)", line), line
     assert f"{segments[-1].name[:24]} is damaged" in done.stdout
-    with flipped(world.one("physical/{full}/*.pack*"), -20):
-        told = json.loads(verify(world.folder, "-o", "json").stdout)
-    assert {b["id"] for b in told["backups"] if b["fault"]} == {world.ids["full"], world.ids["changes"]}
-    assert told["recovery"]["windows"] == []
+    with flipped(world.largest("physical/{full}/*.pack*"), -20):
+        report = json.loads(verify(world.folder, "-o", "json").stdout)
+    assert {b["id"] for b in report["backups"] if b["fault"]} == {world.ids["full"], world.ids["changes"]}
+    assert report["recovery"]["windows"] == []
 
 
 @pytest.mark.parametrize("at", [0, 5])
-def test_a_changed_mark_or_slot_is_found(world: World, at: int) -> None:
+def test_changed_owner_file_or_key_slot_is_found(world: World, at: int) -> None:
     owner = world.folder / ownership.OWNER
     system = owner.read_bytes().index(b'"system_identifier":"') + 21
     with flipped(owner, system + at if at else 0):
         done = verify(world.folder)
         assert done.exit_code == 1
         assert "damaged: owner.json" in done.stderr
-        assert "damaged: wal/" not in done.stderr, "backups name the system too"
-    with flipped(world.one(f"keys/*/{OTHER.id}.json"), at):
+        assert "damaged: wal/" not in done.stderr, "the backups also record the system identifier"
+    with flipped(world.largest(f"keys/*/{OTHER.id}.json"), at):
         assert verify(world.folder, key=KEY).exit_code == (1 if at == 0 else 0) or at
         assert verify(world.folder, key=OTHER).exit_code == 1
 
 
-def test_without_a_key_it_is_said_what_was_not_checked(world: World) -> None:
+def test_verify_without_a_key_reports_the_skipped_checks(world: World) -> None:
     done = verify(world.folder, key=None)
     assert done.exit_code == 1
     assert "not checked: the content of 4 backups is encrypted, and no key was given" in done.stderr
     assert "damaged" not in done.output
     for pattern in ("logical/*{plain}.sql*", "physical/{full}/map*"):
-        with flipped(world.one(pattern), -20):
+        with flipped(world.largest(pattern), -20):
             assert "damaged" in verify(world.folder, key=None).stdout
 
 
-def test_the_quick_look_reads_the_newest_backup_only(world: World) -> None:
-    with flipped(world.one("logical/*{plain}.sql*"), -20):
+def test_quick_mode_reads_only_the_newest_backup(world: World) -> None:
+    with flipped(world.largest("logical/*{plain}.sql*"), -20):
         quick = verify(world.folder, "--quick")
         assert quick.exit_code == 0, quick.output
         assert "No other backup and no WAL was read" in quick.stderr
-    with flipped(world.one("logical/*{apart}/before.sql*"), -20):
+    with flipped(world.largest("logical/*{apart}/before.sql*"), -20):
         assert verify(world.folder, "--quick").exit_code == 1

@@ -30,15 +30,15 @@ class World:
     opened: OpenedManifest
     commits: dict[int, datetime]
     ended: WalPoint
-    """Where all of it lies before."""
+    """A WAL position after all of these changes."""
 
     def spec(self, moment: RecoveryTarget, volume: Path | None, **more: Any) -> JobSpec:
         task: dict[str, Any]
         if volume is None:
             task = {"task": "verify", "verify": VerifyTask(method="physical", moment=moment, **more)}
         else:
-            told = {"backup": self.opened.body.file, "restore_id": UID, **more}
-            task = {"task": "recover", "recover": RecoverTask(volume=str(volume), moment=moment, **told)}
+            fields = {"backup": self.opened.body.file, "restore_id": UID, **more}
+            task = {"task": "recover", "recover": RecoverTask(volume=str(volume), moment=moment, **fields)}
         return JobSpec(cluster=CLUSTER, store=self.archiver.config.store, keys=("k",), **task)
 
     def run(self, moment: RecoveryTarget, volume: Path | None, **more: Any) -> Result:
@@ -55,8 +55,8 @@ def volume_in(place: Path) -> Path:
     return folder
 
 
-def looked_at(volume: Path) -> tuple[list[int], dict[str, Any]]:
-    """The marks in the filled volume, and what its server says of itself."""
+def inspect_volume(volume: Path) -> tuple[list[int], dict[str, Any]]:
+    """Start a server on the recovered volume. Return the rows of `marks` and the server's state."""
     folder = volume / "s"
     folder.mkdir(exist_ok=True)
     with (volume / "pgdata" / "postgresql.conf").open("a") as file:

@@ -1,7 +1,7 @@
-"""A server to back up and one to restore into, both the PostgreSQL that ships, and what fills the first one.
+"""Source and target servers for backup tests, and the sample data of the source. Both run the image's PostgreSQL.
 
-Simpler than pgbox's members: no agent, no TLS, a socket in a folder. The engine's tools (pg_dump, psql, pg_amcheck) are
-the image's too, by wrappers on PATH.
+They are simpler than pgbox's members: no agent, no TLS, and only a Unix socket. Wrappers on PATH make the engine use
+the image's pg_dump, psql and pg_amcheck too.
 """
 
 from __future__ import annotations
@@ -59,13 +59,13 @@ def install_tools(rootfs: Path, folder: Path, version: str = POSTGRES_VERSION) -
 
 @dataclass
 class Postgres:
-    """One server. Everybody who reaches its socket is who he says."""
+    """A PostgreSQL server that trusts every connection to its socket."""
 
     folder: Path  # short: a socket's path has at most 107 bytes
     port: int = 5432
     process: subprocess.Popen[bytes] | None = None
     flushes: ClassVar[bool] = True
-    """Whether servers wait for the disk, as those of a benchmark must. What a killed process wrote stays anyway."""
+    """Whether servers use fsync, as benchmarks must. The writes of a killed process survive without it."""
 
     def create(self) -> Postgres:
         self.folder.mkdir(parents=True)
@@ -87,9 +87,9 @@ class Postgres:
         """A streaming standby of this server."""
         other = Postgres(folder)
         folder.mkdir(parents=True)
-        where = f"host={self.folder} user=postgres"
+        conninfo = f"host={self.folder} user=postgres"
         subprocess.run(
-            ["pg_basebackup", "-D", str(folder / "data"), "-d", where, "-R", "-X", "stream", "-c", "fast", "-N"],
+            ["pg_basebackup", "-D", str(folder / "data"), "-d", conninfo, "-R", "-X", "stream", "-c", "fast", "-N"],
             check=True,
             capture_output=True,
         )
@@ -99,8 +99,8 @@ class Postgres:
 
     def start(self, program: str = "postgres") -> Postgres:
         with (self.folder / "log").open("ab") as log:
-            words = [program, "-D", str(self.folder / "data"), *(() if self.flushes else ("-F",))]
-            self.process = subprocess.Popen(words, stdout=log, stderr=log, stdin=subprocess.DEVNULL)
+            args = [program, "-D", str(self.folder / "data"), *(() if self.flushes else ("-F",))]
+            self.process = subprocess.Popen(args, stdout=log, stderr=log, stdin=subprocess.DEVNULL)
         for _ in range(300):
             try:
                 self.sql("SELECT 1")
@@ -124,7 +124,7 @@ class Postgres:
         return Server.from_url(self.url(user=user))
 
     def sql(self, *statements: str, database: str = "postgres", user: str = "postgres") -> list[tuple[Any, ...]]:
-        """Run statements, each by itself; the last one's rows."""
+        """Run the statements one at a time, and return the rows of the last."""
 
         async def run() -> list[tuple[Any, ...]]:
             session = await asyncpg.connect(host=str(self.folder), user=user, database=database, port=self.port)
@@ -139,7 +139,7 @@ class Postgres:
         return in_loop(run())
 
     def dump(self, database: str) -> str:
-        """What pg_dump says of a database, without what changes from run to run."""
+        """Return pg_dump's output for a database, without the lines that differ on every run."""
         text = subprocess.run(
             ["pg_dump", "--no-password", "-d", f"host={self.folder} user=postgres dbname='{quote(database)}'"],
             check=True,
@@ -152,10 +152,12 @@ class Postgres:
         return sorted(r[0] for r in self.sql("SELECT datname FROM pg_database WHERE NOT datistemplate"))
 
     def state(self) -> tuple[list[str], list[str], list[str]]:
-        """What a refused restore must leave as it was."""
+        """Return the databases, roles and connection settings, which a refused restore must not change."""
         roles = sorted(r[0] for r in self.sql("SELECT rolname FROM pg_roles"))
-        doors = sorted(str(r) for r in self.sql("SELECT datname, datallowconn, datconnlimit FROM pg_database"))
-        return self.databases(), roles, doors
+        connection_settings = sorted(
+            str(r) for r in self.sql("SELECT datname, datallowconn, datconnlimit FROM pg_database")
+        )
+        return self.databases(), roles, connection_settings
 
 
 def install_extensions(server: Postgres, rootfs: Path, extensions: Mapping[str, tuple[str, str]]) -> None:
@@ -182,7 +184,7 @@ def quote(name: str) -> str:
 
 
 def in_loop(work: Coroutine[Any, Any, T]) -> T:
-    """Run to its end, from tests that are no coroutines."""
+    """Run a coroutine to completion from a synchronous test."""
     return asyncio.run(work)
 
 
@@ -273,23 +275,23 @@ DATABASES = (
 
 
 def fill(server: Postgres) -> None:
-    """Roles, two databases, every type that matters, and what is known to trip dumps."""
+    """Create roles and two databases, with every important type and objects that are known to break dumps."""
     server.sql(*ROLES, *DATABASES)
     server.sql(*CONTENT, database="app")
     server.sql('CREATE TABLE "straße" (w text)', """INSERT INTO "straße" VALUES ('käse')""", database=ODD)
 
 
-def make_backup(store: Store, source: Postgres, *, key: Kek | None = KEY, **how: Any) -> OpenedManifest:
-    """A backup in this process, as the restricted role."""
-    task = BackupTask(**{"encryption": key is not None, **how.pop("task", {})})
+def make_backup(store: Store, source: Postgres, *, key: Kek | None = KEY, **options: Any) -> OpenedManifest:
+    """Take a logical backup in this process, as the restricted backup role."""
+    task = BackupTask(**{"encryption": key is not None, **options.pop("task", {})})
     request = backup.BackupRequest(
         store=store,
-        servers=how.pop("servers", [source.server("matriarch_backup")]),
-        prefer=how.pop("prefer", "any"),
+        servers=options.pop("servers", [source.server("matriarch_backup")]),
+        prefer=options.pop("prefer", "any"),
         key=key,
         task=task,
-        cluster=how.pop("cluster", CLUSTER),
-        **how,
+        cluster=options.pop("cluster", CLUSTER),
+        **options,
     )
     opened, _ = in_loop(backup.backup(request))
     return opened
@@ -305,12 +307,12 @@ def do_restore(
     tracker: ProgressTracker | None = None,
     **task: Any,
 ) -> RestoreResult:
-    wanted = RestoreTask(**{"backup": "latest", "mode": "new", "restore_id": restore_id, **task})
+    restore_task = RestoreTask(**{"backup": "latest", "mode": "new", "restore_id": restore_id, **task})
     request = RestoreRequest(
         store=store,
         servers=[target.server()],
         keys=keys,
-        task=wanted,
+        task=restore_task,
         behind_door=behind_door,
         tracker=tracker or ProgressTracker(),
     )
@@ -318,10 +320,10 @@ def do_restore(
 
 
 def load_by_hand(store: LocalDirectory, opened: OpenedManifest, target: Postgres) -> None:
-    """The SQL of a backup in the clear, with nothing but psql."""
-    where = f"host={target.folder} user=postgres dbname=postgres"
+    """Load the SQL of an unencrypted backup with psql alone."""
+    conninfo = f"host={target.folder} user=postgres dbname=postgres"
     path = root(store) / opened.body.object.path
-    subprocess.run(["psql", "-X", "-q", "-v", "ON_ERROR_STOP=1", "-d", where, "-f", path], check=True)
+    subprocess.run(["psql", "-X", "-q", "-v", "ON_ERROR_STOP=1", "-d", conninfo, "-f", path], check=True)
 
 
 def local(folder: Path) -> LocalDirectory:
@@ -330,7 +332,7 @@ def local(folder: Path) -> LocalDirectory:
 
 
 def s3_spec(server: Any, bucket: str, credentials: Path, prefix: str = "backups") -> S3Store:
-    """As the controller would give it: keys in files."""
+    """Describe an S3 store as the controller does, with the credentials in files."""
     credentials.mkdir(exist_ok=True)
     (credentials / "access-key").write_text(server.access_key)
     (credentials / "secret-key").write_text(server.secret_key + "\n")
@@ -342,7 +344,7 @@ def s3(server: Any, bucket: str, credentials: Path, prefix: str = "backups") -> 
 
 
 class OpenS3(S3):
-    """A prefix whose files can be reached behind the server's back: what goes wrong there is not told to S3."""
+    """An S3 prefix whose files a test can damage directly on disk, bypassing the server."""
 
     def __init__(self, server: Any, spec: S3Store) -> None:
         super().__init__(spec)
@@ -350,7 +352,7 @@ class OpenS3(S3):
 
 
 def root(store: Store) -> Path:
-    """Where the objects of a test's store lie as files."""
+    """Return the directory that holds the store's objects as files."""
     if isinstance(store, OpenS3):
         return store.root
     assert isinstance(store, LocalDirectory)
@@ -358,7 +360,7 @@ def root(store: Store) -> Path:
 
 
 def copy_of(made: Path, kind: str, server: Any, tmp_path: Path) -> Store:
-    """A local store's objects in another one, which a test may damage; `kind` is local or s3."""
+    """Copy a local store to a new one that a test may damage. `kind` is "local" or "s3"."""
     if kind == "local":
         shutil.copytree(made, tmp_path / "store")
         return local(tmp_path / "store")
@@ -376,7 +378,7 @@ def keys_in(store: Store, *folders: str) -> list[str]:
 
 
 def job_environment(spec: job_spec.JobSpec, folder: Path, key: LocalKey | None = KEY) -> Mapping[str, str]:
-    """For `python -m matriarch.backup.job` as a process of its own."""
+    """Return the environment for running `python -m matriarch.backup.job` as a subprocess."""
     (folder / "keys").mkdir(exist_ok=True)
     if key is not None:
         (folder / "keys" / "k").write_bytes(key.secret)

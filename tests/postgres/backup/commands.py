@@ -11,25 +11,25 @@ from typing import Any
 from tests.postgres.backup.bed import KEY
 
 
-def matriarch(*words: str, code: int = 0, said: bool = False) -> str:
-    """Its output; what it said beside it when it failed, or when that is wanted."""
+def matriarch(*args: str, code: int = 0, stderr: bool = False) -> str:
+    """Run the CLI. Return its stdout, or its stderr if a failure is expected or `stderr` is set."""
     environment = {**os.environ, "PYTHONPATH": "operator", "BACKUP_ENCRYPTION_KEY": KEY.secret.hex()}
     done = subprocess.run(
-        [sys.executable, "-m", "matriarch.cli.main", *words],
+        [sys.executable, "-m", "matriarch.cli.main", *args],
         env=environment,
         capture_output=True,
         text=True,
         check=False,
     )
     assert done.returncode == code, done.stdout + done.stderr
-    return done.stdout if code == 0 and not said else done.stderr
+    return done.stdout if code == 0 and not stderr else done.stderr
 
 
 SCRIPT = Path(__file__).parents[3] / "docs" / "recovery" / "matriarch-decrypt.py"
 
 
-def decrypt(*words: Any, fails: bool = False) -> str:
-    """Its output. -I and another folder: neither this tree nor anything installed beside it is importable as ours."""
-    ran = subprocess.run([sys.executable, "-I", SCRIPT, *words], capture_output=True, text=True, check=False, cwd="/")
+def decrypt(*args: Any, fails: bool = False) -> str:
+    """Run the decryptor and return its output. With -I and another working directory, it cannot import Matriarch."""
+    ran = subprocess.run([sys.executable, "-I", SCRIPT, *args], capture_output=True, text=True, check=False, cwd="/")
     assert (ran.returncode != 0) == fails, ran.stdout + ran.stderr
     return ran.stdout + ran.stderr

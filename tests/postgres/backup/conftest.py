@@ -1,4 +1,4 @@
-"""Servers and stores of the backup tests, each made once for all that only read them."""
+"""Servers and stores for the backup tests. Those that tests only read are created once and shared."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from tests.postgres.backup.bed import Postgres, fill, install_tools, local, make
 
 @pytest.fixture(scope="session")
 def short_folder() -> Iterator[Path]:
-    """Below /tmp, for sockets."""
+    """A folder whose path is short enough for Unix sockets."""
     with tempfile.TemporaryDirectory(prefix="bed", dir="/tmp", ignore_cleanup_errors=True) as folder:
         yield Path(folder)
 
@@ -59,8 +59,8 @@ def target_server(tools: Path, short_folder: Path) -> Iterator[Postgres]:
 
 
 @pytest.fixture
-def every_table_apart(monkeypatch: pytest.MonkeyPatch) -> None:
-    """As if every table were big: its rows are not pg_dump's to read."""
+def all_tables_large(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Treat every table as large, so that the engine reads its rows instead of pg_dump."""
     monkeypatch.setattr(large_tables, "LEAST", 0)
 
 
@@ -83,7 +83,7 @@ def store(tmp_path: Path) -> LocalDirectory:
 
 @pytest.fixture
 def shop(target: Postgres, store: LocalDirectory) -> Postgres:
-    """A server whose database `shop` was backed up with 1000 rows, and went on."""
+    """A server whose database `shop` was backed up with 1000 rows, and changed afterwards."""
     target.sql("CREATE ROLE keeper LOGIN PASSWORD 'old'", "CREATE DATABASE shop OWNER keeper")
     target.sql("CREATE TABLE t AS SELECT i, md5(i::text) AS w FROM generate_series(1, 1000) i", database="shop")
     target.sql("CREATE SEQUENCE s", "SELECT nextval('s')", database="shop")

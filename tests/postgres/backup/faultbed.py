@@ -1,4 +1,4 @@
-"""What tests with a fault at each request share: a store behind the proxy that loses no time, and the rounds."""
+"""Shared code for tests that inject a fault at each request: a proxied store with short waits, and the test rounds."""
 
 from __future__ import annotations
 
@@ -22,12 +22,12 @@ from tests.postgres.backup.faultproxy import Fault, FaultProxy
 if TYPE_CHECKING:
     from types_boto3_s3.client import S3Client
 
-OUTAGE = 2.0  # seconds that a call of these tests waits for a store that is away: one pause and a slow machine
-READ_TIMEOUT = 0.7  # seconds; longer than the real server ever takes for the little that is sent here
+OUTAGE = 2.0  # seconds that a call waits for an unavailable store: enough for one retry on a slow machine
+READ_TIMEOUT = 0.7  # seconds; longer than the real server needs for these small requests
 
 
-class Hasty(StopFlag):
-    """Pauses between two tries are as many as ever, and short."""
+class FastRetries(StopFlag):
+    """Shortens the pauses between retries without skipping any."""
 
     def sleep(self, seconds: float) -> None:
         super().sleep(min(seconds, 0.02))
@@ -45,47 +45,47 @@ _clients: dict[tuple[int, str], S3Client] = {}  # by port and access key: anothe
 
 
 class Place:
-    """A prefix of the bucket, straight and through the proxy."""
+    """A prefix of the bucket that can be reached directly and through the proxy."""
 
     def __init__(self, proxy: FaultProxy, real: S3Server, folder: Path, name: str) -> None:
         self.proxy = proxy
         self._real = real
         self._folder = folder
         self.prefix = name
-        self.straight: S3 = s3(real, "backups", folder / "credentials", prefix=name)
-        who = (real.port, real.access_key)
-        self.straight._made = _clients.get(who) or _clients.setdefault(who, self.straight.client)
+        self.direct: S3 = s3(real, "backups", folder / "credentials", prefix=name)
+        cache_key = (real.port, real.access_key)
+        self.direct._made = _clients.get(cache_key) or _clients.setdefault(cache_key, self.direct.client)
 
-    def struck(self) -> S3:
-        """The client of boto3 is the same for all behind one proxy: to make one takes longer than what is tested."""
+    def proxied(self) -> S3:
+        """Return the store behind the proxy. The boto3 client is cached, because creating it is slower than a test."""
         spec = s3_spec(self.proxy.server, "backups", self._folder / "credentials", prefix=self.prefix)
-        store = S3(spec, Hasty(), outage=OUTAGE)
-        who = (self.proxy.server.port, self.proxy.server.access_key)
-        store._made = _clients.get(who) or _clients.setdefault(who, store.client)
+        store = S3(spec, FastRetries(), outage=OUTAGE)
+        cache_key = (self.proxy.server.port, self.proxy.server.access_key)
+        store._made = _clients.get(cache_key) or _clients.setdefault(cache_key, store.client)
         return store
 
     def copied(self, name: str) -> Place:
-        """The same objects below another prefix."""
+        """Copy the objects to another prefix."""
         other = Place(self.proxy, self._real, self._folder, name)
-        client = self.straight.client
-        for entry in self.straight.list(""):
+        client = self.direct.client
+        for entry in self.direct.list(""):
             source = {"Bucket": "backups", "Key": f"{self.prefix}/{entry.key}"}
             client.copy_object(Bucket="backups", Key=f"{name}/{entry.key}", CopySource=source)  # type: ignore[arg-type]
         return other
 
     def content(self) -> dict[str, int]:
-        return {e.key: e.size for e in self.straight.list("")}
+        return {e.key: e.size for e in self.direct.list("")}
 
 
-def dice() -> random.Random:
+def seeded_random() -> random.Random:
     seed = int(os.environ.get("SEED", "0")) or random.randrange(1, 1 << 30)
     print("seed", seed)  # shown when the test fails: SEED=… repeats it
     return random.Random(seed)
 
 
 def count(place: Place, work: Callable[[], object]) -> int:
-    """How many requests `work` makes when nothing is wrong."""
-    place.proxy.calm()
+    """Return how many requests `work` makes without faults."""
+    place.proxy.clear_faults()
     # Use a new client with a long timeout. A retry after a slow response would count as another request.
     with patch.object(s3_module, "READ_TIMEOUT", faultproxy.HELD), patch.dict(_clients, clear=True):
         work()
@@ -93,8 +93,8 @@ def count(place: Place, work: Callable[[], object]) -> int:
 
 
 def rounds(requests: int, faults: Iterable[Fault], share: int | None = None) -> list[tuple[int, Fault]]:
-    """Every request with every fault, or `share` of these by dice, the first and the last requests among them."""
+    """Return every pair of request number and fault, or a random sample of `share` pairs."""
     every = [(at, fault) for at in range(1, requests + 1) for fault in faults]
     if share is None or share >= len(every):
         return every
-    return sorted(dice().sample(every, share), key=lambda r: (r[0], r[1].value))
+    return sorted(seeded_random().sample(every, share), key=lambda r: (r[0], r[1].value))

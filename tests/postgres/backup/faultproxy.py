@@ -1,7 +1,7 @@
-"""Stands before a real server of objects and strikes one request, counted, or every one from it on.
+"""A proxy in front of a real object store that injects a fault into the n-th request, or into all from there on.
 
-What a request asked for has happened or has not, and its client is told the truth, something else or nothing: these are
-all the ways in which a store and the network before it fail a client. Only the answer is ever changed, never data.
+A request is either executed or not, and the client gets the true response, a false one or none. This covers the ways
+in which a store or the network can fail a client. The proxy changes only responses, never data.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ HELD = 30.0  # seconds that a stalled answer is held at most: longer than any cl
 
 
 class Fault(enum.Enum):
-    """What happens to a request. `passed on` means that the server has done what it asks for."""
+    """What happens to a request. "Passed on" means that the server has executed it."""
 
     SLOW_DOWN = "503 SlowDown, not passed on"
     ERROR = "500, not passed on"
@@ -42,8 +42,8 @@ class Fault(enum.Enum):
     ERROR_IN_200 = "200 with an error for a body, not passed on"  # CompleteMultipartUpload may answer so
 
 
-PASSING = tuple(f for f in Fault if f not in (Fault.DENIED, Fault.ERROR_IN_200))
-"""What goes away by itself: one of these must not be seen outside the store's client."""
+TRANSIENT = tuple(f for f in Fault if f not in (Fault.DENIED, Fault.ERROR_IN_200))
+"""Faults that clear by themselves. The store's client must hide a single one from its caller."""
 
 _CODES = {
     Fault.SLOW_DOWN: ("503 Slow Down", "SlowDown"),
@@ -64,7 +64,7 @@ class Request:
 
 
 class FaultProxy:
-    """`server` is as its clients see it: the real one's keys behind this address. Counting is safe for threads."""
+    """A thread-safe fault injector. `server` has the real server's credentials and the proxy's address."""
 
     def __init__(self, real: S3Server | GcsServer | AzuriteServer, port: int) -> None:
         self._real = real
@@ -72,40 +72,43 @@ class FaultProxy:
         self._lock = threading.Lock()
         self._at = 0
         self._fault = Fault.RESET
-        self._for_good = False
-        self._of: Callable[[Request], bool] = lambda _: True
+        self._persistent = False
+        self._matching: Callable[[Request], bool] = lambda _: True
         self.seen: list[Request] = []
-        self.struck: list[Request] = []
+        self.faulted: list[Request] = []
         self.ended = threading.Event()
 
-    def strike(
-        self, at: int, fault: Fault, *, for_good: bool = False, of: Callable[[Request], bool] = lambda _: True
+    def inject(
+        self, at: int, fault: Fault, *, persistent: bool = False, matching: Callable[[Request], bool] = lambda _: True
     ) -> None:
-        """Count anew; strike the `at`-th request (0: none) of those that `of` picks, and with `for_good` all after."""
+        """Restart the count, and fail the `at`-th request that `matching` accepts. With `at` 0, no request fails.
+
+        With `persistent`, all later matching requests fail too.
+        """
         with self._lock:
             self._at = at
             self._fault = fault
-            self._for_good = for_good
-            self._of = of
+            self._persistent = persistent
+            self._matching = matching
             self.seen = []
-            self.struck = []
+            self.faulted = []
 
-    def calm(self) -> None:
-        self.strike(0, Fault.RESET)
+    def clear_faults(self) -> None:
+        self.inject(0, Fault.RESET)
 
-    def _judge(self, request: Request) -> Fault | None:
+    def _fault_for(self, request: Request) -> Fault | None:
         with self._lock:
-            if not self._of(request):
+            if not self._matching(request):
                 return None
             self.seen.append(request)
             number = len(self.seen)
-            if self._at and (number == self._at or (self._for_good and number > self._at)):
-                self.struck.append(request)
+            if self._at and (number == self._at or (self._persistent and number > self._at)):
+                self.faulted.append(request)
                 return self._fault
             return None
 
     def serve(self, client: socket.socket) -> None:
-        """One request of a connection; the answer says that no other may follow."""
+        """Serve a single request. The response closes the connection."""
         with client.makefile("rb") as incoming:
             head = [line for line in iter(incoming.readline, b"\r\n") if line]
             if not head:
@@ -126,7 +129,7 @@ class FaultProxy:
                         kept.append(line)
             body = incoming.read(length)
         method, target, _ = head[0].decode().split(" ")
-        fault = self._judge(Request(method, target))
+        fault = self._fault_for(Request(method, target))
         answer = b""
         if fault in (None, Fault.LATE_ERROR, Fault.LOST, Fault.CUT, Fault.CUT_HEAD, Fault.STALLED):
             answer = self._pass_on(b"".join((*kept, b"Connection: close\r\n\r\n", body)))
@@ -169,7 +172,7 @@ def _exchange(server: socket.socket, request: bytes) -> bytes:
 
 
 def error_response(status: str, code: str, *, bodiless: bool = False) -> bytes:
-    text = f"<?xml version='1.0'?><Error><Code>{code}</Code><Message>struck by a test</Message></Error>"
+    text = f"<?xml version='1.0'?><Error><Code>{code}</Code><Message>injected by a test</Message></Error>"
     body = "" if bodiless else text
     return (
         f"HTTP/1.1 {status}\r\nContent-Type: application/xml\r\nContent-Length: {len(body)}\r\n"
@@ -181,7 +184,7 @@ def error_response(status: str, code: str, *, bodiless: bool = False) -> bytes:
 def before(
     real: S3Server | GcsServer | AzuriteServer, kind: type[FaultProxy] = FaultProxy, *, address: str = ""
 ) -> Iterator[FaultProxy]:
-    """A proxy on a port of its own; over TLS with the real server's certificate when that speaks TLS.
+    """Run a proxy on a free port. If the real server uses TLS, so does the proxy, with the same certificate.
 
     It listens on `address`, by default the real server's.
     """
@@ -200,7 +203,7 @@ def before(
                     with context.wrap_socket(self.request, server_side=True) as secured:
                         proxy.serve(secured)
             except (ConnectionError, ssl.SSLError):
-                pass  # a client that went away
+                pass  # the client disconnected
 
     class Server(socketserver.ThreadingTCPServer):
         request_queue_size = 64

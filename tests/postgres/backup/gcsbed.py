@@ -1,8 +1,8 @@
-"""Stores on the emulator of Google Cloud Storage, what Google does and it does not, and a service that gives tokens.
+"""Stores on the Google Cloud Storage emulator, a proxy that corrects its behaviour, and a token service.
 
-The emulator takes a question about an upload for its end, a repeated part for a new one, knows no end of an upload
-before its last part, and checks no credentials. `Google` stands before it and puts the first three right, by the
-documented protocol of resumable uploads; the fourth is what `Tokens` is for.
+Unlike Google, the emulator completes an upload on a status query, appends a repeated part, cannot cancel an upload,
+and checks no credentials. The `Google` proxy corrects the first three by following the documented protocol for
+resumable uploads. `Tokens` covers the fourth.
 """
 
 from __future__ import annotations
@@ -40,17 +40,17 @@ def gcs(server: GcsServer, bucket: str, prefix: str = "backups") -> Gcs:
 
 @dataclass
 class _Session:
-    have: int = 0
-    end: bytes | None = None  # the answer that it ended with
+    received: int = 0
+    end: bytes | None = None  # the final response
 
 
 class Google(FaultProxy):
-    """See faultproxy; and uploads end as Google ends them."""
+    """A fault proxy that also handles resumable uploads as Google does."""
 
     def __init__(self, real: S3Server | GcsServer, port: int) -> None:
         super().__init__(real, port)
         self._sessions: dict[str, _Session] = {}
-        self._turn = threading.Lock()
+        self._sessions_lock = threading.Lock()
 
     def _pass_on(self, request: bytes) -> bytes:
         head, _, body = request.partition(b"\r\n\r\n")
@@ -58,52 +58,52 @@ class Google(FaultProxy):
         ids = parse_qs(urlsplit(target).query).get("upload_id")
         if ids is None:
             return super()._pass_on(request)
-        with self._turn:
+        with self._sessions_lock:
             session = self._sessions.setdefault(ids[0], _Session())
             if method == "DELETE" and session.end is None:
                 session.end = _answer("404 Not Found")
                 return _answer("499 Client Closed Request")
             if session.end is None:
                 self._part(session, head, body)
-            return session.end or _answer("308 Resume Incomplete", session.have)
+            return session.end or _answer("308 Resume Incomplete", session.received)
 
     def _part(self, session: _Session, head: bytes, body: bytes) -> None:
         found = re.search(rb"(?im)^content-range: bytes (?:(\d+)-\d+|\*)/(\d+|\*)\r?$", head)
         assert found is not None
         first, total = found.groups()
         if first is not None:
-            assert int(first) <= session.have  # a gap, which Google refuses
-            body = body[session.have - int(first) :]
-        if not body and (total == b"*" or int(total) != session.have):
+            assert int(first) <= session.received  # a gap, which Google refuses
+            body = body[session.received - int(first) :]
+        if not body and (total == b"*" or int(total) != session.received):
             return
-        end = session.have + len(body)
-        said = f"bytes {session.have}-{end - 1}/" if body else "bytes */"
-        head = re.sub(rb"(?im)^content-range: [^\r\n]*", f"Content-Range: {said}".encode() + total, head)
+        end = session.received + len(body)
+        byte_range = f"bytes {session.received}-{end - 1}/" if body else "bytes */"
+        head = re.sub(rb"(?im)^content-range: [^\r\n]*", f"Content-Range: {byte_range}".encode() + total, head)
         head = re.sub(rb"(?im)^content-length: [^\r\n]*", f"Content-Length: {len(body)}".encode(), head)
         answer = super()._pass_on(head + b"\r\n\r\n" + body)
         if answer.split(b" ", 2)[1] == b"308":
-            session.have = end
+            session.received = end
         else:
             session.end = answer
 
 
-def _answer(status: str, have: int = 0) -> bytes:
-    known = f"Range: bytes=0-{have - 1}\r\n" if have else ""
+def _answer(status: str, received: int = 0) -> bytes:
+    known = f"Range: bytes=0-{received - 1}\r\n" if received else ""
     return f"HTTP/1.1 {status}\r\n{known}Content-Length: 0\r\nConnection: close\r\n\r\n".encode()
 
 
 class Tokens:
-    """What a service account's key is good for: a signed statement is exchanged for a token."""
+    """A token service that exchanges a JWT, signed with a service account's key, for an access token."""
 
     def __init__(self) -> None:
         self._key = rsa.generate_private_key(public_exponent=65537, key_size=2048)
         self.address = ""
-        self.given: list[str] = []
-        self.away = False
+        self.issued_scopes: list[str] = []
+        self.unavailable = False
 
-    def key_file(self, folder: Path, *, of_another: bool = False) -> Path:
-        """As Google hands it out; `of_another`: of an account that this service does not know."""
-        key = rsa.generate_private_key(public_exponent=65537, key_size=2048) if of_another else self._key
+    def key_file(self, folder: Path, *, unknown_account: bool = False) -> Path:
+        """Write a key file in Google's format. With `unknown_account`, this service rejects the key."""
+        key = rsa.generate_private_key(public_exponent=65537, key_size=2048) if unknown_account else self._key
         folder.mkdir(exist_ok=True)
         file = folder / "key.json"
         pem = key.private_bytes(
@@ -122,7 +122,7 @@ class Tokens:
         return file
 
     def exchange(self, form: dict[str, list[str]]) -> tuple[int, dict[str, Any]]:
-        if self.away:
+        if self.unavailable:
             return 503, {"error": "temporarily_unavailable"}
         head, body, signature = form["assertion"][0].split(".")
         try:
@@ -131,8 +131,8 @@ class Tokens:
             )
         except InvalidSignature:
             return 400, {"error": "invalid_grant", "error_description": "Invalid JWT Signature."}
-        self.given.append(json.loads(_bytes(body))["scope"])
-        return 200, {"access_token": f"token-{len(self.given)}", "expires_in": 3600, "token_type": "Bearer"}
+        self.issued_scopes.append(json.loads(_bytes(body))["scope"])
+        return 200, {"access_token": f"token-{len(self.issued_scopes)}", "expires_in": 3600, "token_type": "Bearer"}
 
 
 def _bytes(text: str) -> bytes:
@@ -146,8 +146,8 @@ def tokens() -> Iterator[Tokens]:
     class Handler(http.server.BaseHTTPRequestHandler):
         def do_POST(self) -> None:
             form = parse_qs(self.rfile.read(int(self.headers["Content-Length"])).decode())
-            status, told = service.exchange(form)
-            text = json.dumps(told).encode()
+            status, response = service.exchange(form)
+            text = json.dumps(response).encode()
             self.send_response(status)
             self.send_header("Content-Type", "application/json")
             self.send_header("Content-Length", str(len(text)))

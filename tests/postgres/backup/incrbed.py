@@ -1,4 +1,4 @@
-"""A server with WAL summaries, what happens to it between backups, and everything that it holds as one comparison."""
+"""Support for incremental backup tests: WAL summaries, a random workload, and a comparable snapshot of a server."""
 
 from __future__ import annotations
 
@@ -20,19 +20,21 @@ def summarizing(server: Postgres, on: bool = True) -> None:
     server.sql(f"ALTER SYSTEM SET summarize_wal = {'on' if on else 'off'}", "SELECT pg_reload_conf()")
 
 
-def incremental(store: Store, source: Postgres, **how: object) -> tuple[OpenedManifest, Lineage]:
-    """An incremental backup, or a full one in its place, and what its manifest says of it."""
-    how.setdefault("max_increments", MAX)
-    opened = physical_backup(store, source, **how)  # type: ignore[arg-type]  # handed on
+def incremental(store: Store, source: Postgres, **options: object) -> tuple[OpenedManifest, Lineage]:
+    """Take an incremental backup, which may fall back to a full one. Return its manifest and lineage."""
+    options.setdefault("max_increments", MAX)
+    opened = physical_backup(store, source, **options)  # type: ignore[arg-type]  # handed on
     assert opened.body.physical is not None
-    own = opened.body.physical.lineage
-    assert own is not None
-    return opened, own
+    lineage = opened.body.physical.lineage
+    assert lineage is not None
+    return opened, lineage
 
 
 def content(server: Postgres) -> dict[str, object]:
-    """Every database as pg_dump sees it but for rows of unlogged tables, and each logged table counted by an index-only
-    scan alone: a visibility map that says too much shows there."""
+    """Dump every database without unlogged rows, and count each logged table with an index-only scan.
+
+    The counts reveal a visibility map that wrongly marks pages as all-visible.
+    """
     found: dict[str, object] = {}
     for (name,) in server.sql("SELECT datname FROM pg_database WHERE datallowconn"):
         done = subprocess.run(
@@ -49,8 +51,8 @@ def content(server: Postgres) -> dict[str, object]:
     return found
 
 
-def checksums_are_right(data: Path) -> None:
-    """By PostgreSQL's own program, on a server that was stopped."""
+def assert_checksums_valid(data: Path) -> None:
+    """Run pg_checksums on the data directory of a stopped server."""
     done = subprocess.run(["pg_checksums", "--check", "-D", str(data)], capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stdout + done.stderr
 
@@ -60,14 +62,14 @@ class Workload:
 
     def __init__(self, server: Postgres, seed: int) -> None:
         self.server = server
-        self.dice = random.Random(seed)
+        self.rng = random.Random(seed)
         self.tables: list[str] = []
         self.databases: list[str] = []
         self._next = 1000 * seed  # one server may see several histories
 
     def steps(self, count: int) -> None:
         for _ in range(count):
-            self.dice.choice(
+            self.rng.choice(
                 [self.create, self.insert, self.insert, self.update, self.update, self.delete, self.vacuum, self.vacuum,
                  self.truncate, self.shrink, self.index, self.rewrite, self.drop, self.database, self.freeze,
                  self.logged, self.roll_back, self.restart_sequence]
@@ -76,8 +78,8 @@ class Workload:
     def create(self) -> None:
         self._next += 1
         name = f"t{self._next}"
-        kind = self.dice.choice(["", "", "", "UNLOGGED"])
-        rows = self.dice.choice([0, 50, 3000, 20000])
+        kind = self.rng.choice(["", "", "", "UNLOGGED"])
+        rows = self.rng.choice([0, 50, 3000, 20000])
         self.server.sql(
             f"CREATE {kind} TABLE {name} (id int PRIMARY KEY, n int NOT NULL DEFAULT 0, filler text)",
             f"CREATE SEQUENCE {name}_seq",
@@ -88,22 +90,22 @@ class Workload:
     def _table(self) -> str:
         if not self.tables:
             self.create()
-        return self.dice.choice(self.tables)
+        return self.rng.choice(self.tables)
 
     def insert(self) -> None:
         table = self._table()
-        rows = self.dice.choice([1, 400, 9000])
+        rows = self.rng.choice([1, 400, 9000])
         self.server.sql(
             f"INSERT INTO {table} SELECT coalesce((SELECT max(id) FROM {table}), 0) + g, g % 5, "
             f"repeat(md5(g::text), 6) FROM generate_series(1, {rows}) g"
         )
 
     def update(self) -> None:
-        every = self.dice.choice([1, 13, 501])
+        every = self.rng.choice([1, 13, 501])
         self.server.sql(f"UPDATE {self._table()} SET n = n + 1 WHERE id % {every} = 0")
 
     def delete(self) -> None:
-        every = self.dice.choice([2, 9])
+        every = self.rng.choice([2, 9])
         self.server.sql(f"DELETE FROM {self._table()} WHERE id % {every} = 1")
 
     def vacuum(self) -> None:
@@ -116,14 +118,14 @@ class Workload:
         self.server.sql(f"TRUNCATE {self._table()}")
 
     def shrink(self) -> None:
-        """The end of the table goes, by VACUUM, and often grows again: the same pages, another content."""
+        """Truncate the end of a table with VACUUM, and often refill the same pages with different rows."""
         table = self._table()
-        share = self.dice.choice([0.1, 0.6])
+        share = self.rng.choice([0.1, 0.6])
         self.server.sql(
             f"DELETE FROM {table} WHERE id > (SELECT coalesce(max(id), 0) FROM {table}) * {share}",
             f"VACUUM (TRUNCATE) {table}",
         )
-        if self.dice.random() < 0.6:
+        if self.rng.random() < 0.6:
             self.server.sql(
                 f"INSERT INTO {table} SELECT coalesce((SELECT max(id) FROM {table}), 0) + g, 0, repeat('x', 200) "
                 "FROM generate_series(1, 2500) g"
@@ -132,11 +134,11 @@ class Workload:
     def index(self) -> None:
         table = self._table()
         self._next += 1
-        how = self.dice.choice(["btree (n)", "hash (n)", "brin (id)", "gin (to_tsvector('simple', filler))"])
-        self.server.sql(f"CREATE INDEX i{self._next} ON {table} USING {how}")
+        method = self.rng.choice(["btree (n)", "hash (n)", "brin (id)", "gin (to_tsvector('simple', filler))"])
+        self.server.sql(f"CREATE INDEX i{self._next} ON {table} USING {method}")
 
     def rewrite(self) -> None:
-        self.server.sql(f"{self.dice.choice(['VACUUM FULL', 'REINDEX TABLE'])} {self._table()}")
+        self.server.sql(f"{self.rng.choice(['VACUUM FULL', 'REINDEX TABLE'])} {self._table()}")
 
     def drop(self) -> None:
         table = self._table()
@@ -150,7 +152,7 @@ class Workload:
         self.server.sql(f"SELECT nextval('{self._table()}_seq') FROM generate_series(1, 40)")
 
     def roll_back(self) -> None:
-        """Relations that were never there, and pages of others that hold nothing."""
+        """Leave behind a relation that was never committed, and pages of dead rows in another table."""
         table = self._table()
         self.server.sql(
             f"DO $$ BEGIN CREATE TABLE ghost AS SELECT * FROM {table}; "
@@ -159,16 +161,16 @@ class Workload:
         )
 
     def database(self) -> None:
-        """Made by files or by WAL, from one that has a table of its own; dropped, and made again."""
-        if self.databases and self.dice.random() < 0.4:
+        """Drop a database, or create one with either strategy, possibly from a template that has tables."""
+        if self.databases and self.rng.random() < 0.4:
             name = self.databases.pop()
             self.server.sql(f"DROP DATABASE {name}")
             return
         self._next += 1
         name = f"d{self._next}"
-        how = self.dice.choice(["file_copy", "wal_log"])
-        template = self.dice.choice(["template0", *self.databases])
-        self.server.sql(f"CREATE DATABASE {name} TEMPLATE {template} STRATEGY {how}")
+        method = self.rng.choice(["file_copy", "wal_log"])
+        template = self.rng.choice(["template0", *self.databases])
+        self.server.sql(f"CREATE DATABASE {name} TEMPLATE {template} STRATEGY {method}")
         self.databases.append(name)
         self.server.sql(
             f"CREATE TABLE own_{name} AS SELECT g AS id, md5(g::text) FROM generate_series(1, 2000) g", database=name

@@ -1,12 +1,13 @@
-"""SIGKILL at random moments, as often as wanted, against the real S3 server: what is Complete is whole, always.
+"""Send SIGKILL at random times, and check that every complete backup on a real S3 server is intact.
 
-    python -m tests.postgres.backup.killing --kills 200 --folder /tmp/kills      goes on where an earlier run ended
+    python -m tests.postgres.backup.killing --kills 200 --folder /tmp/kills
 
-Victims are Jobs of logical backups in both forms and of physical ones, at a moment drawn from as long as one takes, and
-the archiver of a server at work. After each kill every manifest in the store is read to the last byte of what it names,
-what a Job reported as done is there, and every WAL file that PostgreSQL counts as archived is in the store. From time
-to time everything is restored, started with PostgreSQL, and compared. A killed Job is repeated half of the time, as
-Kubernetes would, and has to succeed.
+A run resumes where an earlier run in the same folder ended. It kills physical backup Jobs and logical ones of both
+formats at a random point of their usual duration, and the archiver of a busy server.
+
+After each kill, the objects of every manifest must verify to the last byte, every backup that a Job reported must
+exist, and every WAL file that PostgreSQL marks as archived must be in the store. Periodically, all backups are
+restored, started and compared. Half of the killed Jobs are retried, as Kubernetes would do, and must then succeed.
 """
 
 from __future__ import annotations
@@ -51,24 +52,24 @@ from tests.postgres.backup.bed import CLUSTER, KEY, Postgres, do_restore, instal
 from tests.postgres.backup.physbed import physical_restore, started
 from tests.postgres.pgbox import POSTGRES_VERSION
 
-KEPT = 6  # complete backups that stay; older ones are deleted as retention would
-EVERY = 20  # kills between two restores of everything for real
+KEPT = 6  # complete backups to keep; older ones are deleted, as by retention
+KILLS_PER_ROUND = 20  # kills between two restores of all backups
 
 
 @dataclass
 class Bed:
-    """One server that archives and is written to, one store, and what has been found out so far."""
+    """An archiving server under write load, its store, and the results of the checks so far."""
 
     place: Path
     server: Postgres
     store_spec: StoreSpec
     archiver: Archiver
-    dice: random.Random
+    rng: random.Random
     verified: set[str] = field(default_factory=set)
     compared: set[str] = field(default_factory=set)
     reported: set[str] = field(default_factory=set)
-    lasts: dict[str, float] = field(default_factory=dict)
-    figures: Counter[str] = field(default_factory=Counter)
+    durations: dict[str, float] = field(default_factory=dict)
+    counts: Counter[str] = field(default_factory=Counter)
 
     @property
     def store(self) -> Store:
@@ -103,7 +104,7 @@ class Bed:
         except (FileNotFoundError, ValueError):
             return None
 
-    def to_its_end(self, spec: JobSpec) -> None:
+    def run_to_completion(self, spec: JobSpec) -> None:
         began = time.monotonic()
         code = self.job(spec).wait(240)
         found = self.result()
@@ -113,16 +114,16 @@ class Bed:
         self.reported.add(found.backup.id)
         assert spec.backup is not None
         method = "directory" if spec.backup.form == "directory" else spec.backup.method
-        self.lasts[method] = time.monotonic() - began
+        self.durations[method] = time.monotonic() - began
 
 
 def check(bed: Bed) -> None:
-    """The property, at this very moment."""
+    """Assert that all complete backups and all archived WAL files are intact in the store."""
     store = bed.store
     known = catalog.read_catalog(store)
     assert known.broken == (), [str(b.error) for b in known.broken]
     for manifest in known.manifests:
-        assert catalog.is_complete(store, manifest), f"{manifest.body.name} passes for a backup and is not whole"
+        assert catalog.is_complete(store, manifest), f"{manifest.body.name} has a manifest but is incomplete"
         if manifest.sha256 not in bed.verified:
             opened = manifest_reader.find_trusted(store, manifest.body.id, (KEY,), False, manifest.body.kind)
             if manifest.body.kind == "logical":
@@ -130,21 +131,21 @@ def check(bed: Bed) -> None:
             else:
                 unpacking.verify(store, opened, ProgressTracker(), StopFlag())
             bed.verified.add(manifest.sha256)
-            bed.figures[f"{manifest.body.kind} verified"] += 1
+            bed.counts[f"{manifest.body.kind} verified"] += 1
     missing = bed.reported - {m.body.id for m in known.manifests}
     assert not missing, f"{missing} was reported as complete and is not there"
-    vault = bed.archiver.vault()
+    repository = bed.archiver.repository()
     for text in sorted(done(bed.server) - bed.compared):
         name = parse(text)
         assert name is not None
         written = (bed.server.folder / "data" / "pg_wal" / text).read_bytes()
-        assert vault.get(name) == written, f"{text} counts as archived and is not in the store as it was written"
+        assert repository.get(name) == written, f"{text} counts as archived and is not in the store as it was written"
         bed.compared.add(text)
-        bed.figures["WAL files compared"] += 1
+        bed.counts["WAL files compared"] += 1
 
 
-def restored(bed: Bed) -> None:
-    """Every backup into PostgreSQL: the physical ones started, the logical ones loaded, rows compared."""
+def restore_all(bed: Bed) -> None:
+    """Start every physical backup, load every logical one, and check their rows."""
     for manifest in catalog.read_catalog(bed.store).manifests:
         folder = Path(tempfile.mkdtemp(prefix="r", dir=bed.place))
         try:
@@ -163,40 +164,40 @@ def restored(bed: Bed) -> None:
                 server.stop(signal.SIGQUIT)
         finally:
             shutil.rmtree(folder, ignore_errors=True)
-        bed.figures[f"{manifest.body.kind} restored"] += 1
+        bed.counts[f"{manifest.body.kind} restored"] += 1
 
 
 def kill_a_job(bed: Bed, method: str) -> None:
     name = BackupName(datetime.now(UTC), names.new_id())
     spec = bed.spec(method, name)
     process = bed.job(spec)
-    time.sleep(bed.dice.uniform(0.02, 1.1) * bed.lasts[method])
+    time.sleep(bed.rng.uniform(0.02, 1.1) * bed.durations[method])
     finished = process.poll() is not None
     process.send_signal(signal.SIGKILL)
     process.wait(30)
     found = bed.result()
-    bed.figures[f"{method} {'was done before' if finished else 'killed'}"] += 1
+    bed.counts[f"{method} {'was done before' if finished else 'killed'}"] += 1
     check(bed)
-    there = {m.body.id for m in catalog.read_catalog(bed.store).manifests}
-    mine = {i for i in there if i.startswith(name.id)}
+    stored_ids = {m.body.id for m in catalog.read_catalog(bed.store).manifests}
+    own_ids = {i for i in stored_ids if i.startswith(name.id)}
     if found is not None and found.ok:
         assert found.backup is not None
-        assert found.backup.id in there, "a Job said Completed without a manifest"
-    if mine and not finished:
-        bed.figures[f"{method} killed after its manifest"] += 1
-    if bed.dice.random() < 0.5:
-        bed.to_its_end(spec)
+        assert found.backup.id in stored_ids, "a Job reported Completed without a manifest"
+    if own_ids and not finished:
+        bed.counts[f"{method} killed after its manifest"] += 1
+    if bed.rng.random() < 0.5:
+        bed.run_to_completion(spec)
         again = {m.body.id for m in catalog.read_catalog(bed.store).manifests if m.body.id.startswith(name.id)}
         assert len(again) == 1, f"the second attempt of one Job left {again}"
-        assert not mine or again == mine, "a second attempt made another backup beside the finished one"
+        assert not own_ids or again == own_ids, "a second attempt made another backup beside the finished one"
         check(bed)
     prune(bed)
 
 
 def kill_the_archiver(bed: Bed) -> None:
-    time.sleep(bed.dice.uniform(0.02, 1.0))
+    time.sleep(bed.rng.uniform(0.02, 1.0))
     bed.archiver.stop(signal.SIGKILL)
-    bed.figures["archiver killed"] += 1
+    bed.counts["archiver killed"] += 1
     check(bed)
     bed.archiver.start()
 
@@ -209,7 +210,7 @@ def prune(bed: Bed) -> None:
 
 @contextlib.contextmanager
 def writing(server: Postgres) -> Iterator[None]:
-    """Rows and segments all the while, slowly: it is not the machine that is tested."""
+    """Keep writing rows and switching segments, slowly enough not to overload the machine."""
     ended = threading.Event()
 
     def write() -> None:
@@ -231,12 +232,12 @@ def writing(server: Postgres) -> Iterator[None]:
 
 @contextlib.contextmanager
 def make(place: Path, s3server: S3Server, seed: int) -> Iterator[Bed]:
-    """`place`: short, for sockets. The programs of the image are on PATH already."""
+    """Set up the test bed. `place` must be short enough for sockets, and the image's programs must be on PATH."""
     store = StoreSpec(s3=s3_spec(s3server, "backups", place / "credentials", prefix=f"kills-{seed}"))
     server = Postgres(place / "p").create()
     server.sql("CREATE DATABASE small", "CREATE TABLE ledger (id bigint PRIMARY KEY, filler text)")
     server.sql("CREATE TABLE t AS SELECT generate_series(1, 5000) AS i", database="small")
-    # Big enough to have an object of its own in a directory.
+    # Large enough to get its own object in the directory format.
     server.sql(
         "CREATE TABLE wide AS SELECT i, repeat(md5(i::text), 60) AS w FROM t",
         "ALTER TABLE wide ADD PRIMARY KEY (i)",
@@ -251,7 +252,7 @@ def make(place: Path, s3server: S3Server, seed: int) -> Iterator[Bed]:
     try:
         with writing(server):
             for method in ("logical", "directory", "physical"):
-                bed.to_its_end(bed.spec(method, BackupName(datetime.now(UTC), names.new_id())))
+                bed.run_to_completion(bed.spec(method, BackupName(datetime.now(UTC), names.new_id())))
             check(bed)
             yield bed
             wait(lambda: done(server), "something is archived")
@@ -260,9 +261,9 @@ def make(place: Path, s3server: S3Server, seed: int) -> Iterator[Bed]:
         archiver.stop()
 
 
-def one(bed: Bed) -> None:
-    """One kill of something."""
-    what = bed.dice.choices(("logical", "directory", "physical", "archiver"), (3, 3, 4, 2))[0]
+def kill_random_process(bed: Bed) -> None:
+    """Kill the archiver or one kind of backup Job."""
+    what = bed.rng.choices(("logical", "directory", "physical", "archiver"), (3, 3, 4, 2))[0]
     if what == "archiver":
         kill_the_archiver(bed)
     else:
@@ -275,7 +276,7 @@ def _run(kills: int, folder: Path, seed: int, minutes: float) -> None:
     before = [json.loads(line) for line in state.read_text().splitlines()] if state.exists() else []
     left = kills - sum(r["kills"] for r in before)
     if left <= 0:
-        print(f"{kills} kills are done already, by {state}: delete it to begin anew", file=sys.stderr, flush=True)
+        print(f"{kills} kills are already recorded in {state}: delete it to start again", file=sys.stderr, flush=True)
     end = time.monotonic() + minutes * 60
     with tempfile.TemporaryDirectory(prefix="k", dir="/tmp", ignore_cleanup_errors=True) as short:
         place = Path(short)
@@ -283,20 +284,20 @@ def _run(kills: int, folder: Path, seed: int, minutes: float) -> None:
         install_tools(rootfs.ensure(POSTGRES_VERSION).path, place / "bin")
         os.environ["PATH"] = f"{place / 'bin'}:{os.environ['PATH']}"
         with s3_server.temporary(folder / "s3") as s3server:
-            with contextlib.suppress(Exception):  # there from an earlier run
+            with contextlib.suppress(Exception):  # an earlier run may have created it
                 s3server.make_bucket("backups")
-            while left > 0 and time.monotonic() < end:  # a new server every EVERY kills, so that nothing piles up
+            while left > 0 and time.monotonic() < end:  # each round gets a new server, so that nothing piles up
                 home = place / f"{left}"
                 home.mkdir()
                 with make(home, s3server, seed + left) as bed:
                     number = 0
-                    while number < min(left, EVERY) and time.monotonic() < end:
-                        one(bed)
+                    while number < min(left, KILLS_PER_ROUND) and time.monotonic() < end:
+                        kill_random_process(bed)
                         number += 1
-                        print(f"{kills - left + number}/{kills} {dict(bed.figures)}", flush=True)
-                    restored(bed)
+                        print(f"{kills - left + number}/{kills} {dict(bed.counts)}", flush=True)
+                    restore_all(bed)
                 with state.open("a") as file:
-                    file.write(json.dumps({"kills": number, "seed": seed + left, **bed.figures}) + "\n")
+                    file.write(json.dumps({"kills": number, "seed": seed + left, **bed.counts}) + "\n")
                 left -= number
                 shutil.rmtree(home, ignore_errors=True)
     total: Counter[str] = Counter()
@@ -310,9 +311,9 @@ def main() -> None:
     parser.add_argument("--kills", type=int, default=200)
     parser.add_argument("--folder", type=Path, default=PROJECT / "build" / "kills")
     parser.add_argument("--seed", type=int, default=random.randrange(1, 1 << 30))
-    parser.add_argument("--minutes", type=float, default=1e9, help="end after so long, to go on later")
-    given = parser.parse_args()
-    _run(given.kills, given.folder, given.seed, given.minutes)
+    parser.add_argument("--minutes", type=float, default=1e9, help="stop after this time; a later run resumes")
+    args = parser.parse_args()
+    _run(args.kills, args.folder, args.seed, args.minutes)
 
 
 if __name__ == "__main__":

@@ -1,4 +1,4 @@
-"""What the tests of physical backups share: a server with data checksums under load, and its backup and restore."""
+"""Shared code for physical backup tests: backup, restore, integrity checks and write load."""
 
 from __future__ import annotations
 
@@ -24,29 +24,29 @@ from matriarch.repository.stores.base import Store
 from tests.postgres.backup.bed import CLUSTER, KEY, Postgres, in_loop
 
 
-def physical_backup(store: Store, source: Postgres, *, key: Kek | None = KEY, **how: Any) -> OpenedManifest:
-    """A physical backup in this process, as the superuser."""
-    return in_loop(backup.backup(physical_request(store, source, key=key, **how)))
+def physical_backup(store: Store, source: Postgres, *, key: Kek | None = KEY, **options: Any) -> OpenedManifest:
+    """Take a physical backup in this process, as the superuser."""
+    return in_loop(backup.backup(physical_request(store, source, key=key, **options)))
 
 
-def physical_request(store: Store, source: Postgres, *, key: Kek | None = KEY, **how: Any) -> PhysicalBackupRequest:
-    how.setdefault("pgdata", source.folder / "data")
-    how.setdefault("cluster", CLUSTER)
-    return PhysicalBackupRequest(store=store, server=source.server(), key=key, encryption=key is not None, **how)
+def physical_request(store: Store, source: Postgres, *, key: Kek | None = KEY, **options: Any) -> PhysicalBackupRequest:
+    options.setdefault("pgdata", source.folder / "data")
+    options.setdefault("cluster", CLUSTER)
+    return PhysicalBackupRequest(store=store, server=source.server(), key=key, encryption=key is not None, **options)
 
 
 def physical_restore(
-    store: Store, directory: Path, *, keys: tuple[Kek, ...] = (KEY,), backup: str = "latest", **how: Any
+    store: Store, directory: Path, *, keys: tuple[Kek, ...] = (KEY,), backup: str = "latest", **options: Any
 ) -> OpenedManifest:
-    how["target"] = Target(how.pop("target", "latest"))
+    options["target"] = Target(options.pop("target", "latest"))
     return restore.restore(
-        restore.PhysicalRestoreRequest(store=store, keys=keys, backup=backup, directory=directory, **how)
+        restore.PhysicalRestoreRequest(store=store, keys=keys, backup=backup, directory=directory, **options)
     )
 
 
 def started(folder: Path) -> Postgres:
-    """A server over `folder`/data, which a restore has filled, at the end of its recovery."""
-    with (folder / "data" / "postgresql.auto.conf").open("a") as file:  # counts more than what a restore wrote there
+    """Start a server on the restored directory `folder`/data, and wait for its recovery to end."""
+    with (folder / "data" / "postgresql.auto.conf").open("a") as file:  # overrides what the restore wrote
         file.write(f"unix_socket_directories = '{folder}'\n")
     server = Postgres(folder).start()
     for _ in range(300):
@@ -57,7 +57,7 @@ def started(folder: Path) -> Postgres:
 
 
 def amcheck(server: Postgres) -> None:
-    """Every table and index of every database, heap against index."""
+    """Check every table and index of every database, including that all heap rows are indexed."""
     server.sql("CREATE EXTENSION IF NOT EXISTS amcheck")
     found = subprocess.run(
         ["pg_amcheck", "--all", "--install-missing", "--heapallindexed", "-h", str(server.folder), "-U", "postgres"],
@@ -70,7 +70,7 @@ def amcheck(server: Postgres) -> None:
 
 @contextmanager
 def load(server: Postgres, table: str = "ledger") -> Iterator[list[int]]:
-    """Rows inserted and updated all the while; the list holds every id that was acknowledged."""
+    """Insert and update rows in the background. The list holds every id that was acknowledged."""
     server.sql(
         f"DROP TABLE IF EXISTS {table}", f"CREATE TABLE {table} (id bigint PRIMARY KEY, n int NOT NULL, filler text)"
     )
@@ -99,7 +99,7 @@ def load(server: Postgres, table: str = "ledger") -> Iterator[list[int]]:
 
 @contextmanager
 def building_unlogged_index(server: Postgres, built: Path) -> Iterator[None]:
-    """One that is being built from before to after: its file is there, and not yet what names it unlogged."""
+    """Keep an unlogged index build running, so that its main fork exists but its init fork does not yet."""
     server.sql("CREATE UNLOGGED TABLE scratch AS SELECT 1 AS n")
     server.sql(
         "CREATE FUNCTION held(int) RETURNS int IMMUTABLE LANGUAGE plpgsql AS $$ BEGIN "

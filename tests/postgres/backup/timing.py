@@ -14,22 +14,22 @@ from tests.postgres.backup.bed import Postgres
 
 
 def at_first_rows(monkeypatch: pytest.MonkeyPatch, act: Callable[[], object]) -> None:
-    """Have something happen when the first rows of a table came."""
+    """Call `act` when the first rows of a table arrive."""
     original = copy_reader._Reader._messages
     done: list[bool] = []
 
     def messages(reader: Any) -> None:
         if not done:
             done.append(True)
-            with ThreadPoolExecutor(1) as elsewhere:  # this thread has an event loop that runs
-                elsewhere.submit(act).result()
+            with ThreadPoolExecutor(1) as pool:  # this thread already runs an event loop
+                pool.submit(act).result()
         original(reader)
 
     monkeypatch.setattr(copy_reader._Reader, "_messages", messages)
 
 
 def wait_for(standby: Postgres, primary: Postgres) -> None:
-    """Until it has replayed what there is."""
+    """Wait until the standby has replayed all WAL that the primary has flushed."""
     (end,) = primary.sql("SELECT pg_current_wal_flush_lsn()::text")[0]
     until = time.monotonic() + 60
     while not standby.sql(f"SELECT pg_last_wal_replay_lsn() >= '{end}'")[0][0]:

@@ -1,4 +1,4 @@
-"""A drill as its Job makes it, and what must be as before when it is over."""
+"""Run a drill as its Job does, and check that it has no side effects."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ from tests.postgres.backup.physbed import physical_backup
 
 
 def spec_of(store: StoreSpec, folder: Path, backup: OpenedManifest, **more: Any) -> JobSpec:
-    """What the controller would tell the Job about this backup."""
+    """Return the spec that the controller would give the Job for this backup."""
     task: dict[str, Any] = {
         "backup": backup.body.file,
         "method": backup.body.kind,
@@ -36,25 +36,25 @@ def spec_of(store: StoreSpec, folder: Path, backup: OpenedManifest, **more: Any)
 
 
 def drill(store: StoreSpec, folder: Path, backup: OpenedManifest, **more: Any) -> Result:
-    """One drill in this process; fails the test when it leaves or changes anything."""
+    """Run a drill in this process, and fail the test if it changes the store or leaves anything behind."""
     folder.mkdir(exist_ok=True)
     keys = folder.with_name(f"{folder.name}-keys")
     keys.mkdir(exist_ok=True)
     (keys / "k").write_bytes(KEY.secret)
     spec = JobSpec.from_json(spec_of(store, folder, backup, **more).to_json())
-    before = everything(open_store(store))
+    before = list_objects(open_store(store))
     result = in_loop(Job(spec, str(keys)).run())
-    assert everything(open_store(store)) == before, "a drill changed the store"
-    assert left(folder) == [], "a drill left something"
+    assert list_objects(open_store(store)) == before, "a drill changed the store"
+    assert left(folder) == [], "a drill left files or processes behind"
     return Result.from_json(result.to_json())
 
 
-def everything(store: Store) -> list[tuple[str, int, Any]]:
+def list_objects(store: Store) -> list[tuple[str, int, Any]]:
     return sorted((e.key, e.size, e.modified) for e in store.list("") if not e.key.startswith(f"{CHECKS}/"))
 
 
 def left(folder: Path) -> list[str]:
-    """Files, and processes that work on them."""
+    """Return the files that remain in the folder, and the processes that still use it."""
     found = [p.name for p in folder.iterdir()]
     for process in Path("/proc").glob("[0-9]*"):
         try:
@@ -86,14 +86,14 @@ class Archived:
         return physical_backup(self.store, self.postgres)
 
     def switch(self) -> str:
-        """Close the segment and wait until it is stored; where it ends."""
+        """Switch to a new segment, wait until the old one is archived, and return the LSN at which it ends."""
         (row,) = self.postgres.sql("SELECT pg_walfile_name(pg_switch_wal())")
         end = self.postgres.sql("SELECT pg_current_wal_lsn()::text")[0][0]
         wait(lambda: not ready(self.postgres) and self.key(row[0]), "all is archived")
         return str(end)
 
     def key(self, segment: str) -> str:
-        """Of an archived segment in the store; empty while it is not there."""
+        """Return the object key of a segment, or an empty string if it is not archived yet."""
         return next((e.key for e in self.store.list("wal") if f"/{segment}" in e.key), "")
 
     def segments(self) -> list[str]:

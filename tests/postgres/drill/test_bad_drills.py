@@ -1,4 +1,4 @@
-"""Whatever is wrong with a backup, its drill fails and says what."""
+"""The drill of a faulty backup fails and reports the cause."""
 
 from __future__ import annotations
 
@@ -33,10 +33,10 @@ from tests.postgres.drill.drillbed import Archived, drill
 pytestmark = pytest.mark.timeout(240)
 
 
-def refused(result: Result, reason: Reason, *words: str) -> None:
+def refused(result: Result, reason: Reason, *texts: str) -> None:
     assert (result.ok, result.reason, result.retryable) == (False, reason, False), result.message
-    for word in words:
-        assert word in result.message
+    for text in texts:
+        assert text in result.message
 
 
 def failed_depth(store: StoreSpec, backup: OpenedManifest) -> Depth | None:
@@ -56,7 +56,7 @@ def folder_store(tmp_path: Path) -> StoreSpec:
     return StoreSpec(local=LocalStore(path=str(tmp_path / "store")))
 
 
-def test_a_damaged_dump(folder_store: StoreSpec, source: Postgres, tmp_path: Path) -> None:
+def test_damaged_or_missing_dump_fails_the_drill(folder_store: StoreSpec, source: Postgres, tmp_path: Path) -> None:
     backup = make_backup(open_store(folder_store), source)
     path = tmp_path / "store" / backup.body.object.path
     flip(path)
@@ -66,7 +66,9 @@ def test_a_damaged_dump(folder_store: StoreSpec, source: Postgres, tmp_path: Pat
     refused(drill(folder_store, tmp_path / "drill", backup), Reason.OBJECT_MISSING, path.name)
 
 
-def test_damaged_files_and_a_backup_that_is_gone(folder_store: StoreSpec, source: Postgres, tmp_path: Path) -> None:
+def test_damaged_or_deleted_physical_backup_fails_the_drill(
+    folder_store: StoreSpec, source: Postgres, tmp_path: Path
+) -> None:
     store = open_store(folder_store)
     backup = physical_backup(store, source)
     pack = max((tmp_path / "store" / "physical" / backup.body.id).glob("*.pack.*"), key=lambda p: p.stat().st_size)
@@ -75,21 +77,21 @@ def test_damaged_files_and_a_backup_that_is_gone(folder_store: StoreSpec, source
     again = drill(folder_store, tmp_path / "drill", backup, manifest_sha256="0" * 64)
     refused(again, Reason.MANIFEST_CORRUPT, "altered or rolled back")
     catalog.delete_backup(store, backup.manifest)
-    make_backup(store, source)  # another one is there, and is not taken for it
+    make_backup(store, source)  # the drill must not use this backup instead
     refused(drill(folder_store, tmp_path / "drill", backup), Reason.BACKUP_NOT_FOUND)
 
 
-def test_an_empty_backup(folder_store: StoreSpec, place: Path, tmp_path: Path) -> None:
-    """It restores without a fault, and that is the fault."""
+def test_empty_backup_fails_the_drill(folder_store: StoreSpec, place: Path, tmp_path: Path) -> None:
+    """It restores without errors, but contains no data."""
     server = Postgres(place / "p").create()
     store = open_store(folder_store)
     try:
         server.sql("CREATE DATABASE app")
-        nothing = "the server was empty"
+        empty_message = "the server was empty"
         made = make_backup(store, server, servers=[server.server()])
-        refused(drill(folder_store, tmp_path / "drill", made), Reason.EMPTY_BACKUP, nothing)
+        refused(drill(folder_store, tmp_path / "drill", made), Reason.EMPTY_BACKUP, empty_message)
         made = physical_backup(store, server)
-        refused(drill(folder_store, tmp_path / "drill", made), Reason.EMPTY_BACKUP, nothing)
+        refused(drill(folder_store, tmp_path / "drill", made), Reason.EMPTY_BACKUP, empty_message)
         server.sql("CREATE TABLE t AS SELECT 1 AS i", database="app")
         for made in (physical_backup(store, server), make_backup(store, server, servers=[server.server()])):
             done = drill(folder_store, tmp_path / "drill", made)
@@ -98,8 +100,10 @@ def test_an_empty_backup(folder_store: StoreSpec, place: Path, tmp_path: Path) -
         server.stop()
 
 
-def test_an_index_that_does_not_know_its_table(folder_store: StoreSpec, place: Path, tmp_path: Path) -> None:
-    """What no checksum sees: pages that are as they were written, and wrong."""
+def test_index_inconsistent_with_its_table_fails_heapallindexed(
+    folder_store: StoreSpec, place: Path, tmp_path: Path
+) -> None:
+    """Checksums cannot detect this: the pages are intact, but their content is wrong."""
     server = Postgres(place / "p").create()
     try:
         server.sql(
@@ -182,7 +186,7 @@ def test_an_earlier_base_backup_replaces_a_damaged_one_if_wal_connects_them(arch
     assert failed_depth(archived.spec, second) is None
 
 
-def test_wal_that_is_missing_or_damaged(archived: Archived, tmp_path: Path) -> None:
+def test_missing_or_damaged_wal_fails_the_drill(archived: Archived, tmp_path: Path) -> None:
     server = archived.postgres
     store = archived.store
     folder = tmp_path / "drill"
@@ -193,8 +197,8 @@ def test_wal_that_is_missing_or_damaged(archived: Archived, tmp_path: Path) -> N
         server.sql(f"INSERT INTO marks VALUES ({n})")
         ends.append(archived.switch())
     archived.stop()
-    asked = (DrillQuery(name="all", sql="SELECT count(*) FROM marks", database="postgres", expect="4"),)
-    good = drill(archived.spec, folder, backup, archive=True, archived_to=ends[-1], queries=asked)
+    queries = (DrillQuery(name="all", sql="SELECT count(*) FROM marks", database="postgres", expect="4"),)
+    good = drill(archived.spec, folder, backup, archive=True, archived_to=ends[-1], queries=queries)
     assert good.ok, good.message
 
     middle = archived.key(archived.segments()[-2])
@@ -212,7 +216,7 @@ def test_wal_that_is_missing_or_damaged(archived: Archived, tmp_path: Path) -> N
     store.delete(middle)
     store.put(middle, kept, if_absent=True)
 
-    # Nothing behind it tells that the last one was ever there, but the cluster knows.
+    # No later file reveals that the last segment is missing, but the cluster knows how far it has archived.
     store.delete(last)
     name = last.rpartition("/")[2].partition(".")[0]
     refused(
@@ -263,12 +267,12 @@ def instance(tools: Path, short_folder: Path) -> Iterator[TemporaryServer]:
         ("SELECT i = 3 FROM t ORDER BY i DESC LIMIT 1", "true"),
     ],
 )
-def test_a_question_that_is_answered(instance: TemporaryServer, sql: str, expect: str | None) -> None:
+def test_query_with_the_expected_result_passes(instance: TemporaryServer, sql: str, expect: str | None) -> None:
     in_loop(checks.run_queries(instance, [DrillQuery(name="it", sql=sql, database="app", expect=expect)]))
 
 
 @pytest.mark.parametrize(
-    ("sql", "expect", "says"),
+    ("sql", "expect", "expected_error"),
     [
         ("SELECT false", None, "it returned false instead of true"),
         ("SELECT null::bool", None, "it returned nothing instead of true"),
@@ -293,26 +297,30 @@ def test_a_question_that_is_answered(instance: TemporaryServer, sql: str, expect
         ("SELECT rolpassword FROM pg_authid", None, None),
     ],
 )
-def test_a_question_that_is_not(instance: TemporaryServer, sql: str, expect: str | None, says: str | None) -> None:
+def test_failing_or_forbidden_query_is_reported(
+    instance: TemporaryServer, sql: str, expect: str | None, expected_error: str | None
+) -> None:
     query = DrillQuery(name="it", sql=sql, database="app", expect=expect, timeout=1.0)
-    if says is None:  # allowed and harmless: it ends with its session; pg_read_all_data covers the catalogue
+    if expected_error is None:  # harmless: effects end with the session, and pg_read_all_data covers the catalog
         in_loop(checks.run_queries(instance, [query]))
         return
     with pytest.raises(Refused) as error:
         in_loop(checks.run_queries(instance, [query]))
     assert error.value.reason == Reason.QUERY_FAILED
     assert "Query it failed" in str(error.value)
-    assert says in str(error.value)
+    assert expected_error in str(error.value)
     assert Postgres(instance.sockets).sql("SELECT count(*) FROM shop.t", database="app") == [(3,)]
 
 
-def test_a_question_to_a_database_that_is_not_there(instance: TemporaryServer) -> None:
+def test_query_on_a_missing_database_is_refused(instance: TemporaryServer) -> None:
     query = DrillQuery(name="it", sql="SELECT 1", database="ap")
     with pytest.raises(Refused, match="has no database ap"):
         in_loop(checks.run_queries(instance, [query]))
 
 
-def test_keys_are_needed_and_not_shown(folder_store: StoreSpec, source: Postgres, tmp_path: Path) -> None:
+def test_drill_refuses_an_unencrypted_backup_without_showing_the_key(
+    folder_store: StoreSpec, source: Postgres, tmp_path: Path
+) -> None:
     backup = make_backup(local(tmp_path / "store"), source, key=None)
     result = drill(folder_store, tmp_path / "drill", backup)
     refused(result, Reason.UNENCRYPTED)

@@ -1,4 +1,4 @@
-"""Drills of good backups: what they find, what they touch, and what they leave."""
+"""Drills of good backups pass, report their results and have no side effects."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ from matriarch.repository.stores.factory import open_store
 from tests.postgres.backup.bed import Postgres, do_restore, job_environment, local, make_backup
 from tests.postgres.backup.commands import matriarch
 from tests.postgres.backup.physbed import building_unlogged_index, physical_backup
-from tests.postgres.drill.drillbed import Archived, drill, everything, left, spec_of, wait_until_it_writes
+from tests.postgres.drill.drillbed import Archived, drill, left, list_objects, spec_of, wait_until_it_writes
 
 pytestmark = pytest.mark.timeout(240)
 
@@ -32,11 +32,11 @@ def q(name: str, sql: str, database: str = "app", expect: str | None = None) -> 
 
 
 @pytest.mark.core
-def test_sql_is_loaded_compared_and_asked(store: StoreSpec, source: Postgres, tmp_path: Path) -> None:
+def test_logical_backup_is_loaded_compared_and_queried(store: StoreSpec, source: Postgres, tmp_path: Path) -> None:
     backup = make_backup(open_store(store), source)
     rows = source.sql("SELECT count(*) FROM shop.everything", database="app")[0][0]
-    asked = (q("rows", "SELECT count(*) FROM shop.everything;", expect=str(rows)), q("there", "SELECT true"))
-    result = drill(store, tmp_path / "drill", backup, queries=asked)
+    queries = (q("rows", "SELECT count(*) FROM shop.everything;", expect=str(rows)), q("there", "SELECT true"))
+    result = drill(store, tmp_path / "drill", backup, queries=queries)
     assert result.ok, result.message
     done = result.drill
     assert done is not None
@@ -48,7 +48,7 @@ def test_sql_is_loaded_compared_and_asked(store: StoreSpec, source: Postgres, tm
     assert done.age < 120
 
 
-def test_settings_that_came_with_the_data_fail_no_drill(store: StoreSpec, place: Path, tmp_path: Path) -> None:
+def test_restored_database_settings_do_not_fail_the_drill(store: StoreSpec, place: Path, tmp_path: Path) -> None:
     server = Postgres(place / "p").create()
     try:
         server.sql("CREATE DATABASE app")
@@ -68,7 +68,7 @@ def test_settings_that_came_with_the_data_fail_no_drill(store: StoreSpec, place:
         assert result.ok, result.message
 
 
-def test_an_extension_that_is_loaded_at_the_start_alone(store: StoreSpec, place: Path, tmp_path: Path) -> None:
+def test_drill_preloads_the_libraries_that_extensions_need(store: StoreSpec, place: Path, tmp_path: Path) -> None:
     server = Postgres(place / "p").create()
     settings = server.folder / "data" / "postgresql.conf"
     before = settings.read_text()
@@ -88,7 +88,7 @@ def test_an_extension_that_is_loaded_at_the_start_alone(store: StoreSpec, place:
         result = drill(store, tmp_path / "drill", backup)
         assert result.ok, result.message
 
-        # A restore needs a server with it, and says so before it does anything.
+        # A restore into a server without the library is refused before it changes anything.
         server.stop()
         settings.write_text(before)
         server.start()
@@ -101,7 +101,7 @@ def test_an_extension_that_is_loaded_at_the_start_alone(store: StoreSpec, place:
 
 @pytest.fixture
 def archived(place: Path, s3server: S3Server, tmp_path: Path) -> Iterator[Archived]:
-    """Its settings, its catalogue and its clients would keep a careless copy from starting, or have it do things."""
+    """A source whose settings, catalog and clients would keep a naive copy from starting, or cause side effects."""
     made = Archived(
         place, s3server, tmp_path / "credentials", tmp_path.name,
         "wal_level = logical", "max_connections = 150", "max_prepared_transactions = 90", "max_replication_slots = 20",
@@ -112,7 +112,7 @@ def archived(place: Path, s3server: S3Server, tmp_path: Path) -> Iterator[Archiv
         made.stop()
 
 
-def test_files_are_laid_down_and_wal_is_replayed_to_its_end(archived: Archived, tmp_path: Path) -> None:
+def test_physical_backup_is_restored_and_all_wal_is_replayed(archived: Archived, tmp_path: Path) -> None:
     server = archived.postgres
     server.sql(
         "CREATE TABLE marks (n int PRIMARY KEY)",
@@ -124,7 +124,7 @@ def test_files_are_laid_down_and_wal_is_replayed_to_its_end(archived: Archived, 
         "CREATE FUNCTION no() RETURNS event_trigger LANGUAGE plpgsql AS $$ BEGIN "
         f"IF current_setting('data_directory') <> '{server.folder}/data' THEN RAISE 'not here'; END IF; END $$",
         "CREATE EVENT TRIGGER greeting ON login EXECUTE FUNCTION no()",
-        "ALTER SYSTEM SET shared_preload_libraries = 'no_such_library'",  # the source was not started since
+        "ALTER SYSTEM SET shared_preload_libraries = 'no_such_library'",  # the source is not restarted after this
     )
     server.sql("BEGIN", "INSERT INTO marks VALUES (-1)", "PREPARE TRANSACTION 'left over'")
     with building_unlogged_index(server, tmp_path / "built"):
@@ -133,7 +133,7 @@ def test_files_are_laid_down_and_wal_is_replayed_to_its_end(archived: Archived, 
     server.sql("INSERT INTO marks VALUES (5001)")
     (commit,) = server.sql("SELECT pg_xact_commit_timestamp(xmin) FROM marks WHERE n = 5001")[0]
     end = archived.switch()
-    asked = (
+    queries = (
         q("all", "SELECT count(*) FROM marks", "postgres", "5001"),
         q("alone", "SELECT current_setting('listen_addresses') = '' AND current_setting('archive_mode') = 'off'"
           " AND current_setting('shared_preload_libraries') = ''", "postgres"),
@@ -141,7 +141,7 @@ def test_files_are_laid_down_and_wal_is_replayed_to_its_end(archived: Archived, 
           "postgres"),
         q("subscribed", "SELECT subenabled FROM pg_subscription", "postgres"),
     )  # fmt: skip
-    result = drill(archived.spec, tmp_path / "drill", backup, archive=True, archived_to=end, queries=asked,
+    result = drill(archived.spec, tmp_path / "drill", backup, archive=True, archived_to=end, queries=queries,
                    amcheck="heapallindexed")  # fmt: skip
     assert result.ok, result.message
     done = result.drill
@@ -151,14 +151,14 @@ def test_files_are_laid_down_and_wal_is_replayed_to_its_end(archived: Archived, 
     assert done.timeline == 2
     assert done.download > 0
     assert done.replay > 0
-    # Without the archive the backup alone comes back.
-    result = drill(archived.spec, tmp_path / "drill", backup, queries=(q("none", asked[0].sql, "postgres", "0"),))
+    # Without the archive, only the backup's own data is restored.
+    result = drill(archived.spec, tmp_path / "drill", backup, queries=(q("none", queries[0].sql, "postgres", "0"),))
     assert result.ok, result.message
 
 
 def test_a_stop_at_any_moment_leaves_nothing(store: StoreSpec, source: Postgres, tmp_path: Path) -> None:
     backup = make_backup(open_store(store), source)
-    before = everything(open_store(store))
+    before = list_objects(open_store(store))
     folder = tmp_path / "drill"
     folder.mkdir()
     environment = job_environment(spec_of(store, folder, backup), tmp_path)
@@ -168,29 +168,29 @@ def test_a_stop_at_any_moment_leaves_nothing(store: StoreSpec, source: Postgres,
         time.sleep(pause)
         process.send_signal(signal.SIGTERM)
         code = process.wait(60)
-        word = Result.from_json((tmp_path / "termination-log").read_text())
-        assert (code, word.reason) in ((143, Reason.CANCELLED), (0, Reason.COMPLETED)), word
+        result = Result.from_json((tmp_path / "termination-log").read_text())
+        assert (code, result.reason) in ((143, Reason.CANCELLED), (0, Reason.COMPLETED)), result
         assert left(folder) == []
-    assert everything(open_store(store)) == before
+    assert list_objects(open_store(store)) == before
 
 
-def test_it_ends_at_its_own_limit_and_says_where(store: StoreSpec, source: Postgres, tmp_path: Path) -> None:
+def test_timeout_names_the_step_that_was_running(store: StoreSpec, source: Postgres, tmp_path: Path) -> None:
     backup = make_backup(open_store(store), source)
     result = drill(store, tmp_path / "drill", backup, timeout=0.5)
     assert (result.ok, result.reason, result.retryable) == (False, Reason.TIMED_OUT, False)
     assert " s in step " in result.message
 
 
-def test_by_hand_where_the_programs_are(source: Postgres, tmp_path: Path) -> None:
+def test_cli_runs_a_drill_with_local_programs(source: Postgres, tmp_path: Path) -> None:
     place = tmp_path / "store"
     made = make_backup(local(place), source)
-    room = tmp_path / "room"
-    room.mkdir()
-    where = ("--store", str(place), "--folder", str(room))
-    told = matriarch("drill", *where, "--query", "SELECT 'app' = current_database()")
-    assert made.body.file in told
-    assert "1 queries found no fault" in told
-    told = matriarch("drill", *where, "--query", "SELECT false", code=1)
-    assert "Query 1 failed" in told
-    assert left(room) == []
+    work_folder = tmp_path / "room"
+    work_folder.mkdir()
+    where = ("--store", str(place), "--folder", str(work_folder))
+    output = matriarch("drill", *where, "--query", "SELECT 'app' = current_database()")
+    assert made.body.file in output
+    assert "1 queries found no fault" in output
+    output = matriarch("drill", *where, "--query", "SELECT false", code=1)
+    assert "Query 1 failed" in output
+    assert left(work_folder) == []
     assert "SCHEDULE" in matriarch("drill", "nightly", "--store", str(place), code=2)

@@ -16,8 +16,8 @@ from matriarch.repository.stores.azure_blob import AzureBlob
 from matriarch.repository.stores.base import ObjectExists
 from tests.postgres.backup import faultproxy
 from tests.postgres.backup.azurebed import azure, azure_spec
-from tests.postgres.backup.faultbed import Hasty, rounds
-from tests.postgres.backup.faultproxy import PASSING, Fault, FaultProxy
+from tests.postgres.backup.faultbed import FastRetries, rounds
+from tests.postgres.backup.faultproxy import TRANSIENT, Fault, FaultProxy
 from tests.postgres.backup.repository import store_calls as shared
 
 RANGE = 1 << 10  # bytes per block and per download, so that small objects need several requests
@@ -47,11 +47,11 @@ def stores(proxy: FaultProxy, azure_server: AzuriteServer, tmp_path: Path) -> St
 
     def make() -> tuple[AzureBlob, AzureBlob]:
         prefix = f"{tmp_path.name}-{next(numbers)}"
-        proxy.calm()
+        proxy.clear_faults()
         direct = azure(azure_server, tmp_path / "c", prefix)
         direct.put("there", shared.SMALL)
         direct.put("big", LARGE)
-        return direct, AzureBlob(azure_spec(proxy.server, tmp_path / "c", prefix), Hasty(), outage=5.0)
+        return direct, AzureBlob(azure_spec(proxy.server, tmp_path / "c", prefix), FastRetries(), outage=5.0)
 
     return make
 
@@ -65,29 +65,29 @@ def test_a_transient_fault_changes_no_result(name: str, proxy: FaultProxy, store
     direct, store = stores()
     expected = CALLS[name](store), contents(direct)
     assert proxy.seen
-    for at, fault in rounds(len(proxy.seen), PASSING):
+    for at, fault in rounds(len(proxy.seen), TRANSIENT):
         direct, store = stores()
-        proxy.strike(at, fault)
+        proxy.inject(at, fault)
         assert (CALLS[name](store), contents(direct)) == expected, (at, fault)
-        assert len(proxy.struck) == 1, (at, fault)
+        assert len(proxy.faulted) == 1, (at, fault)
 
 
 @pytest.mark.parametrize("name", ["get nothing", "size of nothing", "put if absent", "upload in parts", "list"])
 @pytest.mark.parametrize("fault", [Fault.SLOW_DOWN, Fault.NOWHERE, Fault.CUT_HEAD], ids=lambda fault: fault.name)
 def test_a_lasting_outage_is_reported(name: str, fault: Fault, proxy: FaultProxy, stores: Stores) -> None:
     _, store = stores()
-    proxy.strike(1, fault, for_good=True)
+    proxy.inject(1, fault, persistent=True)
     with pytest.raises(Unavailable) as error:
         CALLS[name](store)
     assert error.value.reason == "StoreUnavailable"
-    assert len(proxy.struck) > 1
+    assert len(proxy.faulted) > 1
 
 
 @pytest.mark.parametrize("name", ["check", "get", "put if absent", "upload in parts", "read", "list", "delete"])
 def test_a_denial_is_not_retried(name: str, proxy: FaultProxy, stores: Stores) -> None:
     direct, store = stores()
     before = contents(direct)
-    proxy.strike(1, Fault.DENIED)
+    proxy.inject(1, Fault.DENIED)
     with pytest.raises(Refused) as error:
         CALLS[name](store)
     assert (error.value.reason, len(proxy.seen)) == ("CredentialsRefused", 1)
@@ -96,7 +96,7 @@ def test_a_denial_is_not_retried(name: str, proxy: FaultProxy, stores: Stores) -
 
 def test_an_equal_object_of_another_writer_is_not_taken_for_our_own(proxy: FaultProxy, stores: Stores) -> None:
     _, store = stores()
-    proxy.strike(1, Fault.LOST)
+    proxy.inject(1, Fault.LOST)
     with pytest.raises(ObjectExists):
         store.put("there", shared.SMALL, if_absent=True)
 

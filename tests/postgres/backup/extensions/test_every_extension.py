@@ -60,7 +60,7 @@ def test_logical_restore(
     request: pytest.FixtureRequest,
 ) -> None:
     if form != "plain":
-        request.getfixturevalue("every_table_apart")
+        request.getfixturevalue("all_tables_large")
     opened = make_backup(store, filled, task={"form": form.split(maxsplit=1)[0]})
     # pglogical does not register its configuration for dumps. Nothing else is left out.
     assert ["in the backup: pglogical." in warning for warning in opened.body.warnings] == [True], opened.body.warnings

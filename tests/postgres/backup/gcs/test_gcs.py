@@ -1,6 +1,6 @@
-"""What is the store's own at Google: who it says it is, what is refused by name, and what an outage does to it.
+"""Behaviour specific to Google Cloud Storage: authentication, error reasons and outages.
 
-The promises of every store are in test_stores.py, a fault at each request in test_gcs_faults.py.
+test_stores.py has the contract of all stores, and test_gcs_faults.py injects a fault at each request.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ def tls_server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[GcsServer]:
 
 @pytest.fixture
 def own_server(tmp_path: Path) -> Iterator[GcsServer]:
-    """One that a test may kill."""
+    """A separate emulator that the test may kill."""
     with gcs_server.temporary(tmp_path / "gcs") as server:
         server.make_bucket("backups")
         yield server
@@ -46,7 +46,7 @@ def service() -> Iterator[Tokens]:
 
 
 def secured(server: GcsServer, folder: Path) -> Gcs:
-    """Over TLS, with whatever credentials lie in `folder`."""
+    """Open the store over TLS, with the credentials in `folder`."""
     assert server.ca_file is not None
     folder.mkdir(exist_ok=True)
     (folder / "ca.crt").write_bytes(server.ca_file.read_bytes())
@@ -59,7 +59,9 @@ def refusal(store: Gcs) -> MatriarchError:
     return error.value
 
 
-def test_a_service_accounts_key(tls_server: GcsServer, service: Tokens, tmp_path: Path) -> None:
+def test_service_account_key_authenticates_with_one_token(
+    tls_server: GcsServer, service: Tokens, tmp_path: Path
+) -> None:
     service.key_file(tmp_path / "c")
     store = secured(tls_server, tmp_path / "c")
     store.check()
@@ -68,11 +70,13 @@ def test_a_service_accounts_key(tls_server: GcsServer, service: Tokens, tmp_path
     upload.write(bytes(20 << 20))
     upload.finish()
     assert (store.get("a/b"), store.size("big")) == (b"one", 20 << 20)
-    assert service.given == ["https://www.googleapis.com/auth/devstorage.read_write"], "one token is enough"
+    assert service.issued_scopes == ["https://www.googleapis.com/auth/devstorage.read_write"], "one token is enough"
 
 
-def test_what_is_wrong_with_credentials_is_said_by_name(tls_server: GcsServer, service: Tokens, tmp_path: Path) -> None:
-    secret = service.key_file(tmp_path / "c", of_another=True).read_text()
+def test_credential_errors_have_a_reason_and_do_not_quote_the_key(
+    tls_server: GcsServer, service: Tokens, tmp_path: Path
+) -> None:
+    secret = service.key_file(tmp_path / "c", unknown_account=True).read_text()
     error = refusal(secured(tls_server, tmp_path / "c"))
     assert (type(error), error.reason) == (Refused, "CredentialsRefused")
     assert "PRIVATE KEY" not in str(error)
@@ -83,48 +87,50 @@ def test_what_is_wrong_with_credentials_is_said_by_name(tls_server: GcsServer, s
         assert (type(error), error.reason) == (Refused, "CredentialsRefused"), text[:20]
         assert "key.json" in str(error)
         assert "PRIVATE" not in str(error)
-        assert error.__cause__ is None, "it may quote the key"
+        assert error.__cause__ is None, "the cause might quote the key"
 
     service.key_file(tmp_path / "c")
-    service.away = True
-    with pytest.raises(Unavailable) as away:
+    service.unavailable = True
+    with pytest.raises(Unavailable) as unavailable:
         secured(tls_server, tmp_path / "c").get("x")
-    assert away.value.reason == "StoreUnavailable"
+    assert unavailable.value.reason == "StoreUnavailable"
 
 
-def test_no_credentials_at_all(tls_server: GcsServer, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_absent_credentials_are_reported(
+    tls_server: GcsServer, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.delenv("GOOGLE_APPLICATION_CREDENTIALS", raising=False)
     monkeypatch.setenv("NO_GCE_CHECK", "true")
     monkeypatch.setenv("CLOUDSDK_CONFIG", str(tmp_path))
     assert refusal(Gcs(gcs_spec(tls_server, "backups"))).reason == "CredentialsMissing"
 
 
-def test_none_are_sent_in_the_clear(gcsserver: GcsServer, service: Tokens, tmp_path: Path) -> None:
+def test_credentials_are_not_sent_without_tls(gcsserver: GcsServer, service: Tokens, tmp_path: Path) -> None:
     service.key_file(tmp_path / "c")
     Gcs(gcs_spec(gcsserver, "backups", credentials=str(tmp_path / "c"))).check()
-    assert service.given == []
+    assert service.issued_scopes == []
 
 
-def test_a_bucket_that_is_not_there(gcsserver: GcsServer) -> None:
+def test_missing_bucket_is_reported_by_name(gcsserver: GcsServer) -> None:
     error = refusal(gcs(gcsserver, "no-such-bucket"))
     assert (type(error), error.reason) == (Refused, "BucketMissing")
     assert "no-such-bucket" in str(error)
 
 
-def test_an_untrusted_certificate(tls_server: GcsServer, service: Tokens, tmp_path: Path) -> None:
+def test_untrusted_certificate_is_refused(tls_server: GcsServer, service: Tokens, tmp_path: Path) -> None:
     service.key_file(tmp_path / "c")
     error = refusal(Gcs(gcs_spec(tls_server, "backups", credentials=str(tmp_path / "c"))))
     assert isinstance(error, Refused)
     assert "not trusted" in str(error)
 
 
-def test_an_address_that_is_none() -> None:
+def test_invalid_endpoint_is_refused() -> None:
     for endpoint in ("http://", "nonsense", "localhost:4443", "ftp://x"):
         error = refusal(Gcs(GcsStore(bucket="backups", endpoint=endpoint, credentials="")))
         assert (type(error), error.reason) == (Refused, "StoreRefused")
 
 
-def test_a_reader_goes_on_after_an_outage(own_server: GcsServer) -> None:
+def test_read_resumes_after_an_outage(own_server: GcsServer) -> None:
     store = gcs(own_server, "backups")
     data = bytes(range(256)) * (1 << 18)  # 64 MiB: more than the sockets hold
     upload = store.upload("big", estimate=0)
@@ -149,10 +155,8 @@ def test_an_object_that_changes_under_the_reader_is_noticed(own_server: GcsServe
             b"".join(pieces)
 
 
-def test_an_upload_that_the_store_forgot_is_begun_anew_by_another_try(
-    own_server: GcsServer, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """The emulator forgets all of them when it ends. Nothing is left, and it is said that another try can help."""
+def test_lost_upload_session_is_a_retryable_error(own_server: GcsServer, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The emulator loses its upload sessions when it restarts. The failed upload leaves no object."""
     monkeypatch.setattr(stores_gcs, "PART", 5 << 20)
     store = gcs(own_server, "backups")
     upload = store.upload("big", estimate=0)
@@ -160,17 +164,17 @@ def test_an_upload_that_the_store_forgot_is_begun_anew_by_another_try(
     own_server.stop()
     own_server.start()
 
-    def go_on() -> None:
+    def finish_upload() -> None:
         upload.write(bytes(12 << 20))
         upload.finish()
 
     with pytest.raises(Unavailable, match="upload session no longer exists"):
-        go_on()
+        finish_upload()
     upload.abort()
     assert list(store.list("")) == []
 
 
-def test_the_server_stays_away(own_server: GcsServer, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_upload_fails_during_a_lasting_outage(own_server: GcsServer, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(stores_gcs, "PART", 5 << 20)
     monkeypatch.setattr("matriarch.repository.stores.remote.OUTAGE", 3.0)
     store = gcs(own_server, "backups")
@@ -178,18 +182,18 @@ def test_the_server_stays_away(own_server: GcsServer, monkeypatch: pytest.Monkey
     upload.write(bytes(12 << 20))
     own_server.stop()
 
-    def go_on() -> None:
+    def finish_upload() -> None:
         for _ in range(10):
             upload.write(bytes(5 << 20))
         upload.finish()
 
     with pytest.raises(Unavailable) as error:
-        go_on()
+        finish_upload()
     assert error.value.reason == "StoreUnavailable"
     upload.abort()
 
 
-def test_a_store_that_hangs_does_not_hold_up_the_end(own_server: GcsServer) -> None:
+def test_stop_cancels_a_call_to_an_unavailable_store(own_server: GcsServer) -> None:
     stop = StopFlag()
     store = Gcs(gcs_spec(own_server, "backups"), stop)
     own_server.stop()
@@ -201,7 +205,7 @@ def test_a_store_that_hangs_does_not_hold_up_the_end(own_server: GcsServer) -> N
     assert time.monotonic() - began < 60
 
 
-def test_other_stores_pay_no_memory_for_it() -> None:
+def test_other_stores_do_not_import_the_google_libraries() -> None:
     program = """
 import sys
 from matriarch.backup import job

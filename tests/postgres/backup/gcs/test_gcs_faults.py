@@ -1,6 +1,6 @@
-"""Each call of a store on the emulator of Google Cloud Storage, with each fault at each of its requests.
+"""Each store call on the Google Cloud Storage emulator, with each fault at each of its requests.
 
-As test_store_call_faults.py does with the S3 server: what passes by itself is not seen outside, the rest is named.
+As in test_store_call_faults.py for S3, transient faults are hidden from the caller, and all others are reported.
 """
 
 from __future__ import annotations
@@ -18,15 +18,15 @@ from matriarch.repository.stores import gcs as gcs_module
 from matriarch.repository.stores import gcs as stores_gcs
 from matriarch.repository.stores.gcs import Gcs
 from tests.postgres.backup import faultproxy
-from tests.postgres.backup.faultbed import Hasty, rounds
-from tests.postgres.backup.faultproxy import PASSING, Fault, Request
+from tests.postgres.backup.faultbed import FastRetries, rounds
+from tests.postgres.backup.faultproxy import TRANSIENT, Fault, Request
 from tests.postgres.backup.gcsbed import Google, gcs, gcs_spec
-from tests.postgres.backup.repository.store_calls import BIG, CALLS, SMALL, give_up, upload
+from tests.postgres.backup.repository.store_calls import BIG, CALLS, SMALL, abort_upload, upload
 
-OUTAGE = 3.0  # seconds that a call waits for a store that is away
-READ_TIMEOUT = 1.5  # seconds; longer than the emulator ever takes for the little that is sent here
-CUT_SHORT = {"delete"}
-"""Whose answer has nothing behind its first line that anybody needs."""
+OUTAGE = 3.0  # seconds that a call waits for an unavailable store
+READ_TIMEOUT = 1.5  # seconds; longer than the emulator needs for these small requests
+STATUS_ONLY_CALLS = {"delete"}
+"""Calls that need only the status line of the response."""
 
 
 @pytest.fixture
@@ -40,22 +40,22 @@ def google(gcsserver: GcsServer, monkeypatch: pytest.MonkeyPatch) -> Iterator[Go
 
 @pytest.fixture
 def fresh(google: Google, gcsserver: GcsServer, tmp_path: Path) -> Callable[[], tuple[Gcs, Gcs]]:
-    """A prefix with two objects, each time another one: straight and through the proxy."""
+    """Each call fills a new prefix with two objects, and returns a direct store and a proxied one."""
     made: list[Gcs] = []
 
     def make() -> tuple[Gcs, Gcs]:
         prefix = f"{tmp_path.name}-{len(made)}"
-        google.calm()
-        straight = gcs(gcsserver, "backups", prefix)
-        straight.put("there", SMALL)
-        straight.put("big", BIG[: 3 << 20])
-        made.append(straight)
-        return straight, Gcs(gcs_spec(google.server, "backups", prefix), Hasty(), outage=OUTAGE)
+        google.clear_faults()
+        direct = gcs(gcsserver, "backups", prefix)
+        direct.put("there", SMALL)
+        direct.put("big", BIG[: 3 << 20])
+        made.append(direct)
+        return direct, Gcs(gcs_spec(google.server, "backups", prefix), FastRetries(), outage=OUTAGE)
 
     return make
 
 
-def left(store: Gcs) -> dict[str, bytes]:
+def contents(store: Gcs) -> dict[str, bytes]:
     found = {}
     for entry in store.list(""):
         with store.read(entry.key) as pieces:
@@ -64,124 +64,124 @@ def left(store: Gcs) -> dict[str, bytes]:
 
 
 @pytest.mark.parametrize("name", [n for n in CALLS if n != "unfinished"])
-def test_a_fault_that_passes_is_not_seen(name: str, google: Google, fresh: Callable[[], tuple[Gcs, Gcs]]) -> None:
+def test_transient_fault_changes_no_result(name: str, google: Google, fresh: Callable[[], tuple[Gcs, Gcs]]) -> None:
     call: Callable[[Any], Any] = CALLS[name]
-    straight, store = fresh()
-    google.calm()
-    wanted = call(store)
+    direct, store = fresh()
+    google.clear_faults()
+    expected = call(store)
     requests = len(google.seen)
-    objects = left(straight)
+    objects = contents(direct)
     assert requests >= 1
-    for at, fault in rounds(requests, PASSING):
-        straight, store = fresh()
-        google.strike(at, fault)
+    for at, fault in rounds(requests, TRANSIENT):
+        direct, store = fresh()
+        google.inject(at, fault)
         got = call(store)
-        assert len(google.struck) == 1, (at, fault)
-        google.calm()
-        assert got == wanted, (at, fault)
-        assert left(straight) == objects, (at, fault)
+        assert len(google.faulted) == 1, (at, fault)
+        google.clear_faults()
+        assert got == expected, (at, fault)
+        assert contents(direct) == objects, (at, fault)
 
 
-# Where the status line alone says that a call is done, an answer that is cut behind it is no fault.
+# If the status line alone confirms a call, a response that is truncated after it is not a fault.
 OUTAGES = [
     (name, fault)
     for name in ("get", "put if absent", "upload in parts", "read", "list", "delete")
     for fault in (Fault.SLOW_DOWN, Fault.LOST, Fault.CUT_HEAD)
-    if fault is not Fault.CUT_HEAD or name not in CUT_SHORT
+    if fault is not Fault.CUT_HEAD or name not in STATUS_ONLY_CALLS
 ]
 
 
 @pytest.mark.parametrize(("name", "fault"), OUTAGES, ids=lambda v: getattr(v, "name", v))
-def test_an_outage_that_stays_is_named(
+def test_lasting_outage_is_reported(
     name: str, fault: Fault, google: Google, fresh: Callable[[], tuple[Gcs, Gcs]]
 ) -> None:
-    straight, store = fresh()
-    google.strike(1, fault, for_good=True)
+    direct, store = fresh()
+    google.inject(1, fault, persistent=True)
     call: Callable[[Any], Any] = CALLS[name]
     with pytest.raises(Unavailable) as error:
         call(store)
     assert error.value.reason == "StoreUnavailable"
-    assert straight.address in str(error.value)
-    assert len(google.struck) > 1  # it was tried again
+    assert direct.address in str(error.value)
+    assert len(google.faulted) > 1  # it was tried again
 
 
 @pytest.mark.parametrize("name", ["check", "get", "put if absent", "upload in parts", "read", "list", "delete"])
-def test_a_refusal_is_named_at_once(name: str, google: Google, fresh: Callable[[], tuple[Gcs, Gcs]]) -> None:
-    straight, store = fresh()
-    before = left(straight)
-    google.strike(1, Fault.DENIED)
+def test_denial_is_reported_without_a_retry(name: str, google: Google, fresh: Callable[[], tuple[Gcs, Gcs]]) -> None:
+    direct, store = fresh()
+    before = contents(direct)
+    google.inject(1, Fault.DENIED)
     call: Callable[[Any], Any] = CALLS[name]
     with pytest.raises(Refused) as error:
         call(store)
-    assert (error.value.reason, len(google.struck)) == ("CredentialsRefused", 1)
-    assert left(straight) == before
+    assert (error.value.reason, len(google.faulted)) == ("CredentialsRefused", 1)
+    assert contents(direct) == before
 
 
-def decides(request: Request) -> bool:
-    """The one request that makes an object of the small ones, or does not."""
+def creates_object(request: Request) -> bool:
+    """Return whether this is the request that creates a small object."""
     return request.method == "POST"
 
 
 @pytest.mark.parametrize("key", ["new", "there"])
 @pytest.mark.parametrize("fault", [Fault.LATE_ERROR, Fault.LOST, Fault.STALLED], ids=lambda f: f.name)
-def test_somebody_elses_object_is_never_taken_for_our_own(
+def test_object_of_another_writer_is_not_mistaken_for_our_own(
     key: str,
     fault: Fault,
     google: Google,
     fresh: Callable[[], tuple[Gcs, Gcs]],
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """Nobody said what became of the write, and before the next try another writer's object is in the place."""
-    straight, store = fresh()
+    """The outcome of the write is unknown, and another writer stores its object under the key before the retry."""
+    direct, store = fresh()
     other = SMALL[::-1]
     pass_on = Google._pass_on
     done = threading.Event()
 
     def replaced(proxy: Google, request: bytes) -> bytes:
         answer = pass_on(proxy, request)
-        if proxy.struck and not done.is_set():
+        if proxy.faulted and not done.is_set():
             done.set()
-            straight.put(key, other)
+            direct.put(key, other)
         return answer
 
     monkeypatch.setattr(Google, "_pass_on", replaced)
-    google.strike(1, fault, of=decides)
-    assert upload(key, SMALL)(store) == "exists"  # type: ignore[arg-type]  # a store is a store
+    google.inject(1, fault, matching=creates_object)
+    assert upload(key, SMALL)(store) == "exists"  # type: ignore[arg-type]  # works with any store
     assert done.is_set()
-    assert straight.get(key) == other
+    assert direct.get(key) == other
 
 
-def test_our_own_object_is_known_after_the_look_for_it_failed_too(
+def test_retry_recognizes_its_own_object_after_a_failed_check(
     google: Google, fresh: Callable[[], tuple[Gcs, Gcs]]
 ) -> None:
-    """The answer is lost, and the store is away when we look: the next try meets what the first one made."""
-    straight, store = fresh()
+    """The response is lost, and the check for the object fails too. The retry finds the first attempt's object."""
+    direct, store = fresh()
     made: list[Request] = []
 
-    def first_and_looks(request: Request) -> bool:
+    def first_write_and_its_checks(request: Request) -> bool:
         made.extend([request] if request.method == "POST" else [])
         return len(made) == 1
 
-    google.strike(1, Fault.LOST, for_good=True, of=first_and_looks)
+    google.inject(1, Fault.LOST, persistent=True, matching=first_write_and_its_checks)
     store.put("new", SMALL, if_absent=True)
-    assert len(google.struck) > 2
-    assert straight.get("new") == SMALL
+    assert len(google.faulted) > 2
+    assert direct.get("new") == SMALL
 
 
-def test_giving_up_an_upload_ends_it_at_the_store(google: Google, fresh: Callable[[], tuple[Gcs, Gcs]]) -> None:
-    straight, store = fresh()
-    before = left(straight)
-    google.strike(0, Fault.RESET, of=lambda r: r.method == "DELETE")
-    give_up(store)  # type: ignore[arg-type]  # a store is a store
+def test_abort_deletes_the_upload_session(google: Google, fresh: Callable[[], tuple[Gcs, Gcs]]) -> None:
+    direct, store = fresh()
+    before = contents(direct)
+    google.inject(0, Fault.RESET, matching=lambda r: r.method == "DELETE")
+    abort_upload(store)  # type: ignore[arg-type]  # works with any store
     assert len(google.seen) == 1
-    assert left(straight) == before
+    assert contents(direct) == before
 
 
-def test_what_arrives_altered_is_not_kept(
+def test_upload_altered_in_transit_is_not_kept(
     google: Google, fresh: Callable[[], tuple[Gcs, Gcs]], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """A bit that flips between us and the store, in the middle of an upload."""
-    straight, store = fresh()
+    """One bit flips on the way to the store, in the middle of an upload."""
+    direct, store = fresh()
     pass_on = Google._pass_on
 
     def altered(proxy: Google, request: bytes) -> bytes:
@@ -191,5 +191,5 @@ def test_what_arrives_altered_is_not_kept(
 
     monkeypatch.setattr(Google, "_pass_on", altered)
     with pytest.raises(Unavailable, match="corrupted in transit"):
-        upload("new", BIG)(store)  # type: ignore[arg-type]  # a store is a store
-    assert straight.size("new") is None
+        upload("new", BIG)(store)  # type: ignore[arg-type]  # works with any store
+    assert direct.size("new") is None

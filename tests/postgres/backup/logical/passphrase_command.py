@@ -7,9 +7,9 @@ import subprocess
 import sys
 
 
-def matriarch(key: str, *words: object, code: int = 0) -> subprocess.CompletedProcess[str]:
+def matriarch(key: str, *args: object, code: int = 0) -> subprocess.CompletedProcess[str]:
     environment = {**os.environ, "PYTHONPATH": "operator", "BACKUP_ENCRYPTION_KEY": key}
-    command = [sys.executable, "-m", "matriarch.cli.main", *map(str, words)]
+    command = [sys.executable, "-m", "matriarch.cli.main", *map(str, args)]
     ran = subprocess.run(command, env=environment, capture_output=True, text=True, check=False)
     assert ran.returncode == code, ran.stdout + ran.stderr
     return ran

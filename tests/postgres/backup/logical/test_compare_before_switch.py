@@ -1,4 +1,4 @@
-"""What was loaded is compared with the backup before it replaces anything; whatever fails, the server is as it was."""
+"""A restore compares the loaded data with the backup before the switch. Any failure leaves the server unchanged."""
 
 from __future__ import annotations
 
@@ -23,10 +23,12 @@ from matriarch.sql.server import Server
 from tests.postgres.backup.bed import KEY, Postgres, do_restore, in_loop, make_backup, rows
 
 
-def test_one_changed_row_is_seen(store: LocalDirectory, shop: Postgres, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Between loading and comparing somebody changes, moves, adds or removes something."""
+def test_any_change_to_the_loaded_data_fails_verification(
+    store: LocalDirectory, shop: Postgres, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Another session changes, swaps, adds or removes data between the load and the comparison."""
     compare = restore._compare
-    for number, (statement, what) in enumerate(
+    for number, (statement, expected_error) in enumerate(
         (
             ("UPDATE t SET w = w || ' ' WHERE i = 700", "table public.t: the content of its"),
             ("UPDATE t SET w = NULL WHERE i = 1", "table public.t: the content of its"),
@@ -40,23 +42,23 @@ def test_one_changed_row_is_seen(store: LocalDirectory, shop: Postgres, monkeypa
         )
     ):
 
-        async def meddled(server, database, place, *more, statement=statement):  # type: ignore[no-untyped-def]  # as compare
+        async def tamper_then_compare(server, database, place, *more, statement=statement):  # type: ignore[no-untyped-def]  # as compare
             session = await server.connect(place.temporary)
             await session.execute(f"SET search_path = public; {statement}")
             await session.close()
             await compare(server, database, place, *more)
 
-        monkeypatch.setattr(restore, "_compare", meddled)
+        monkeypatch.setattr(restore, "_compare", tamper_then_compare)
         before = shop.state()
         with pytest.raises(Corrupt) as error:
             do_restore(store, shop, mode="in-place", restore_id=str(number), amcheck=False)
         assert error.value.reason == "VerificationFailed"
-        assert what in str(error.value)
+        assert expected_error in str(error.value)
         assert shop.state() == before
     assert rows(shop) == 500
 
 
-def test_a_row_that_only_moved_is_no_difference(
+def test_physical_row_order_is_not_compared(
     store: LocalDirectory, shop: Postgres, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     compare = restore._compare
@@ -72,15 +74,17 @@ def test_a_row_that_only_moved_is_no_difference(
     do_restore(store, shop, mode="in-place", amcheck=False)
 
 
-def test_damage_that_only_amcheck_sees(store: LocalDirectory, shop: Postgres, monkeypatch: pytest.MonkeyPatch) -> None:
-    """An index that has lost its order holds the same rows and answers wrong."""
+def test_amcheck_finds_a_misordered_index(
+    store: LocalDirectory, shop: Postgres, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """A misordered index has the same rows, but returns wrong results."""
     shop.sql("DROP TABLE later", "CREATE INDEX big ON t (w)", database="shop")
     make_backup(store, shop, servers=[shop.server()])
     amcheck = restore._amcheck
 
-    async def spoilt(server, database, place, *more):  # type: ignore[no-untyped-def]  # as _amcheck
+    async def corrupt_then_check(server, database, place, *more):  # type: ignore[no-untyped-def]  # as _amcheck
         session = await server.connect(place.temporary)
-        # The comparison turns round under the index, as a new version of a collation does.
+        # Reverse the ordering under the index, as a new collation version might.
         await session.execute("SET search_path = public; CREATE TABLE x AS SELECT generate_series(1, 1000) AS v")
         await session.execute("""
             CREATE FUNCTION cmp(int, int) RETURNS int IMMUTABLE LANGUAGE sql AS 'SELECT sign($1 - $2)::int';
@@ -92,7 +96,7 @@ def test_damage_that_only_amcheck_sees(store: LocalDirectory, shop: Postgres, mo
         await session.close()
         await amcheck(server, database, place, *more)
 
-    monkeypatch.setattr(restore, "_amcheck", spoilt)
+    monkeypatch.setattr(restore, "_amcheck", corrupt_then_check)
     before = shop.state()
     with pytest.raises(Corrupt) as error:
         do_restore(store, shop, mode="in-place")
@@ -103,7 +107,7 @@ def test_damage_that_only_amcheck_sees(store: LocalDirectory, shop: Postgres, mo
 
 @pytest.fixture
 def slow(target: Postgres, store: LocalDirectory) -> Postgres:
-    """A backup was made of it with an index that takes 2 s to build, and more text behind that than a pipe holds."""
+    """A backed-up server whose dump has a 2 s index build, followed by more text than a pipe holds."""
     body = "'BEGIN PERFORM pg_sleep(2); RETURN $1; END'"
     function = f"CREATE FUNCTION slow(int) RETURNS int IMMUTABLE LANGUAGE plpgsql AS {body}"
     target.sql("CREATE DATABASE shop")
@@ -113,14 +117,14 @@ def slow(target: Postgres, store: LocalDirectory) -> Postgres:
     return target
 
 
-def test_a_statement_takes_as_long_as_it_takes(
+def test_slow_statement_is_not_treated_as_a_stall(
     store: LocalDirectory, slow: Postgres, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(subprocesses, "STALL", 0.2)
     assert do_restore(store, slow, mode="in-place", amcheck=False).rows == 1
 
 
-def test_a_connection_that_ends_meanwhile_is_no_fault_of_the_backup(store: LocalDirectory, slow: Postgres) -> None:
+def test_terminated_connection_is_not_blamed_on_the_backup(store: LocalDirectory, slow: Postgres) -> None:
     loading = "FROM pg_stat_activity WHERE query LIKE '%CREATE INDEX a ON%' AND pid <> pg_backend_pid()"
     with ThreadPoolExecutor() as pool:
         restoring = pool.submit(do_restore, store, slow, mode="in-place")
@@ -132,15 +136,17 @@ def test_a_connection_that_ends_meanwhile_is_no_fault_of_the_backup(store: Local
     assert error.value.reason == "TargetUnavailable"
 
 
-def test_a_dump_that_psql_refuses(store: LocalDirectory, shop: Postgres, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Here: its temporary database is spoilt before the load, as by an extension that the target lacks."""
+def test_psql_error_leaves_the_server_unchanged(
+    store: LocalDirectory, shop: Postgres, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """A conflicting table in the temporary database fails the load, as a missing extension would."""
     create = loading.create_sql
 
-    def with_a_trap(*of: Any) -> str:
-        return create(*of).replace("template0", "template1")
+    def create_from_template1(*args: Any) -> str:
+        return create(*args).replace("template0", "template1")
 
     shop.sql("CREATE TABLE t (other int)", database="template1")
-    monkeypatch.setattr(loading, "create_sql", with_a_trap)
+    monkeypatch.setattr(loading, "create_sql", create_from_template1)
     before = shop.state()
     try:
         with pytest.raises(Corrupt) as error:
@@ -152,25 +158,27 @@ def test_a_dump_that_psql_refuses(store: LocalDirectory, shop: Postgres, monkeyp
     assert shop.state() == before
 
 
-def test_a_volume_that_runs_full_is_left_as_it_was(
+def test_full_volume_aborts_the_restore_and_changes_nothing(
     store: LocalDirectory, shop: Postgres, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The agent stops writes by a setting that the loading sessions override."""
     feed = loading._feed
     stop_writes = ("ALTER SYSTEM SET default_transaction_read_only = on", "SELECT pg_reload_conf()")
 
-    async def fills(server: Server, database: str, pieces: Any, stop: StopFlag, *options: str, **how: Any) -> None:
+    async def feed_on_full_volume(
+        server: Server, database: str, pieces: Any, stop: StopFlag, *options: str, **kwargs: Any
+    ) -> None:
         if database.startswith("matriarch_restore_"):
             await asyncio.to_thread(shop.sql, *stop_writes)
             await asyncio.to_thread(stop.wait, 10)
-        await feed(server, database, pieces, stop, *options, **how)
+        await feed(server, database, pieces, stop, *options, **kwargs)
 
-    shop.sql("CREATE DATABASE matriarch_restore_mine")  # somebody's own
+    shop.sql("CREATE DATABASE matriarch_restore_mine")  # belongs to a user
     before = shop.state()
-    shop.sql("CREATE DATABASE matriarch_restore_0123456789_0")  # another restore's, whose node was lost
+    shop.sql("CREATE DATABASE matriarch_restore_0123456789_0")  # left by a restore whose node was lost
     try:
         with monkeypatch.context() as patch:
-            patch.setattr(loading, "_feed", fills)
+            patch.setattr(loading, "_feed", feed_on_full_volume)
             with pytest.raises(MatriarchError) as error:
                 do_restore(store, shop, mode="in-place", amcheck=False)
         assert shop.state() == before
@@ -202,15 +210,15 @@ def test_a_live_server_is_compared_with_a_backup(store: LocalDirectory, shop: Po
     assert in_loop(differences()) == []
 
 
-def test_sequences_between_two_readings() -> None:
+def test_sequence_may_have_any_value_between_its_two_readings() -> None:
     from matriarch.backup.postgresql.logical.fingerprint import _compare_sequences
 
     def sequence(increment: int, first: tuple[int, bool], last: tuple[int, bool]) -> Sequence:
         return Sequence(schema="a", name="s", increment=increment, first=first[0], first_called=first[1],
                         last=last[0], last_called=last[1])  # fmt: skip
 
-    def differs(wanted: Sequence, value: int, called: bool) -> bool:
-        return bool(_compare_sequences((wanted,), {("a", "s"): Position(value, called)}))
+    def differs(expected: Sequence, value: int, called: bool) -> bool:
+        return bool(_compare_sequences((expected,), {("a", "s"): Position(value, called)}))
 
     still = sequence(1, (5, True), (5, True))
     assert not differs(still, 5, True)
@@ -223,4 +231,4 @@ def test_sequences_between_two_readings() -> None:
     down = sequence(-2, (100, True), (90, True))
     assert not differs(down, 96, True)
     assert differs(down, 102, True)
-    assert not differs(sequence(1, (9, True), (2, True)), 1, True)  # set back meanwhile
+    assert not differs(sequence(1, (9, True), (2, True)), 1, True)  # reset during the backup

@@ -1,4 +1,4 @@
-"""Whatever happens to a backup in its store: a restore says what is wrong by name, and the target is as it was."""
+"""A restore reports the reason for any damage to a stored backup, and leaves the target unchanged."""
 
 from __future__ import annotations
 
@@ -39,15 +39,17 @@ def store(request: pytest.FixtureRequest, two_backups: Path, s3server: S3Server,
     return copy_of(two_backups, request.param, s3server, tmp_path)
 
 
-def refused(store: Store, target: Postgres, reason: str, *, backup: str = "latest", **how: object) -> MatriarchError:
-    """By a restore; and a verification finds the same."""
+def refused(
+    store: Store, target: Postgres, reason: str, *, backup: str = "latest", **options: object
+) -> MatriarchError:
+    """Assert that a restore and a verification fail with the same error, and return it."""
     before = target.state()
     with pytest.raises((Corrupt, Refused)) as error:
-        do_restore(store, target, backup=backup, **how)  # type: ignore[arg-type]
+        do_restore(store, target, backup=backup, **options)  # type: ignore[arg-type]
     assert target.state() == before
     assert error.value.reason == reason
-    if "manifest_sha256" not in how:  # which only a restore is told
-        keys: tuple[Kek, ...] = how.get("keys", (KEY,))  # type: ignore[assignment]
+    if "manifest_sha256" not in options:  # only a restore takes this option
+        keys: tuple[Kek, ...] = options.get("keys", (KEY,))  # type: ignore[assignment]
         with pytest.raises((Corrupt, Refused)) as found:
             loader.check_object(
                 store,
@@ -69,10 +71,10 @@ def flip(path: Path, position: int) -> None:
     path.write_bytes(data)
 
 
-def test_one_changed_byte_anywhere_in_the_object(store: Store, target: Postgres) -> None:
+def test_any_changed_byte_in_the_object_is_detected(store: Store, target: Postgres) -> None:
     path = data_file(store)
     whole = path.read_bytes()
-    dice = random.Random(1)
+    rng = random.Random(1)
     header = int.from_bytes(whole[16:20], "big")
     named = [
         0,
@@ -91,7 +93,7 @@ def test_one_changed_byte_anywhere_in_the_object(store: Store, target: Postgres)
     ]
     before = target.state()
     more = 40 if isinstance(store, LocalDirectory) else 5
-    for position in (*named, *(dice.randrange(len(whole)) for _ in range(more))):
+    for position in (*named, *(rng.randrange(len(whole)) for _ in range(more))):
         flip(path, position)
         with pytest.raises((Corrupt, Refused)) as error:
             do_restore(store, target, backup="latest")
@@ -101,13 +103,13 @@ def test_one_changed_byte_anywhere_in_the_object(store: Store, target: Postgres)
     do_restore(store, target, amcheck=False)
 
 
-def test_one_changed_byte_anywhere_in_the_manifest(store: Store, target: Postgres) -> None:
+def test_any_changed_byte_in_the_manifest_is_detected(store: Store, target: Postgres) -> None:
     path = root(store) / catalog.find(store, "latest").key
     whole = path.read_bytes()
-    dice = random.Random(2)
+    rng = random.Random(2)
     before = target.state()
     more = 60 if isinstance(store, LocalDirectory) else 10
-    for position in (0, 1, len(whole) - 1, *(dice.randrange(len(whole)) for _ in range(more))):
+    for position in (0, 1, len(whole) - 1, *(rng.randrange(len(whole)) for _ in range(more))):
         flip(path, position)
         with pytest.raises(Corrupt) as error:
             do_restore(store, target, backup="latest")
@@ -129,25 +131,25 @@ def test_one_changed_byte_anywhere_in_the_manifest(store: Store, target: Postgre
     ],
 )
 @pytest.mark.core
-def test_an_object_that_is_not_the_one(
+def test_altered_or_missing_object_is_refused(
     store: Store, target: Postgres, damage: Callable[[Path, Path], object], reason: str
 ) -> None:
-    mine = data_file(store)
-    (other,) = (p for p in mine.parent.iterdir() if p != mine)
-    damage(mine, other)
+    path = data_file(store)
+    (other,) = (p for p in path.parent.iterdir() if p != path)
+    damage(path, other)
     error = refused(store, target, reason)
-    assert mine.name in str(error)
+    assert path.name in str(error)
 
 
-def test_a_manifest_under_another_name(store: Store, target: Postgres) -> None:
-    """An attacker without the key who makes an old backup the newest one."""
+def test_manifest_under_another_name_is_refused(store: Store, target: Postgres) -> None:
+    """An attacker without the key tries to pass off an old backup as the newest."""
     first, second = sorted((root(store) / "manifests").iterdir())
     second.write_bytes(first.read_bytes())
     refused(store, target, "ManifestCorrupt")
 
 
-def test_a_manifest_made_by_somebody_without_the_key(store: Store, target: Postgres) -> None:
-    """Well-formed down to its own digest, but its HMAC is not ours."""
+def test_manifest_forged_without_the_key_is_refused(store: Store, target: Postgres) -> None:
+    """The manifest is well-formed and its digest matches, but its HMAC is wrong."""
     import hashlib
 
     path = root(store) / catalog.find(store, "latest").key
@@ -158,7 +160,7 @@ def test_a_manifest_made_by_somebody_without_the_key(store: Store, target: Postg
     assert "written without its key" in str(refused(store, target, "ManifestCorrupt"))
 
 
-def test_a_backup_in_the_clear_in_the_place_of_an_encrypted_one(
+def test_unencrypted_backup_cannot_silently_replace_an_encrypted_one(
     source: Postgres, store: Store, target: Postgres
 ) -> None:
     make_backup(store, source, key=None)
@@ -166,27 +168,27 @@ def test_a_backup_in_the_clear_in_the_place_of_an_encrypted_one(
     do_restore(store, target, allow_unencrypted=True, amcheck=False)
 
 
-def test_a_manifest_that_is_gone(store: Store, target: Postgres) -> None:
+def test_missing_manifest_is_reported(store: Store, target: Postgres) -> None:
     manifest = catalog.find(store, "latest")
     (root(store) / manifest.key).unlink()
     refused(store, target, "ManifestMissing", backup=manifest.body.id)
-    # The other one is the latest then; it is whole.
+    # The other, intact backup is now the latest.
     assert catalog.find(store, "latest").body.id != manifest.body.id
 
 
-def test_a_damaged_newest_manifest_is_not_passed_over(store: Store, target: Postgres) -> None:
+def test_a_damaged_newest_manifest_is_not_skipped(store: Store, target: Postgres) -> None:
     flip(root(store) / catalog.find(store, "latest").key, 100)
     refused(store, target, "ManifestCorrupt")
     assert len(catalog.read_catalog(store).broken) == 1
 
 
-def test_the_store_was_rolled_back(store: Store, target: Postgres) -> None:
-    """The status of the Backup remembers its manifest's digest."""
+def test_rolled_back_store_is_detected(store: Store, target: Postgres) -> None:
+    """The Backup's status records the digest of its manifest."""
     refused(store, target, "ManifestCorrupt", manifest_sha256="0" * 64)
 
 
 @pytest.mark.core
-def test_the_wrong_key_and_none_at_all(store: Store, target: Postgres) -> None:
+def test_wrong_or_missing_key_is_refused(store: Store, target: Postgres) -> None:
     wrong = Kek.of(bytes(32))
     message = str(refused(store, target, "WrongKey", keys=(wrong,)))
     assert wrong.id in message
@@ -197,9 +199,9 @@ def test_the_wrong_key_and_none_at_all(store: Store, target: Postgres) -> None:
     assert error.value.reason == "BackupNotFound"
 
 
-def test_a_key_that_was_added_later_opens_it_too(store: Store, target: Postgres) -> None:
+def test_key_added_by_rotation_decrypts_older_backups(store: Store, target: Postgres) -> None:
     new = Kek.of(b"n" * 32)
-    for _ in range(2):  # again is no harm
+    for _ in range(2):  # rotation is idempotent
         assert not [holder for holder in rotate(store, [KEY], new) if holder.error]
     assert do_restore(store, target, keys=(new,), amcheck=False).tables
 
@@ -212,7 +214,7 @@ def test_a_backup_without_its_key_writes_nothing(tmp_path: Path, source: Postgre
     assert list((tmp_path / "store").iterdir()) == []
 
 
-def test_two_clusters_on_one_prefix(store: Store, target: Postgres) -> None:
+def test_second_cluster_cannot_use_an_owned_prefix(store: Store, target: Postgres) -> None:
     """The other cluster is refused before it writes anything, and its retention touches nothing."""
     before = keys_in(store)
     with pytest.raises(Refused) as error:

@@ -129,7 +129,7 @@ def test_drills_and_rehearsals_find_the_tables(cluster: Postgres, store: LocalDi
     assert in_loop(count()) == 3
 
 
-def test_psql_alone_loads_them_into_postgres(cluster: Postgres, empty: Postgres, store: LocalDirectory) -> None:
+def test_psql_alone_loads_the_tables_into_postgres(cluster: Postgres, empty: Postgres, store: LocalDirectory) -> None:
     cluster.sql(CUSTOMERS)
     opened = make_backup(store, cluster, key=None, task={"compression": False, "databases": ("postgres",)})
     load_by_hand(store, opened, empty)
@@ -217,7 +217,7 @@ def test_an_empty_database_gets_a_warning(empty: Postgres, store: LocalDirectory
     ],
     ids=["database locale", "collation", "extension"],
 )
-def test_what_the_target_lacks_is_not_damage(
+def test_missing_locale_or_extension_is_not_reported_as_damage(
     empty: Postgres, store: LocalDirectory, change: str | None, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Source and target run on one system, so the source only pretends to have more installed."""
@@ -238,7 +238,7 @@ def test_what_the_target_lacks_is_not_damage(
     assert (error.value.reason, empty.databases()) == ("RestoreFailed", ["postgres"])
 
 
-def test_a_name_that_is_not_utf8_is_refused_for_good(empty: Postgres, store: LocalDirectory) -> None:
+def test_a_name_that_is_not_utf8_is_a_permanent_error(empty: Postgres, store: LocalDirectory) -> None:
     empty.sql("CREATE DATABASE legacy ENCODING 'SQL_ASCII' LOCALE 'C' TEMPLATE template0")
     empty.sql(r"DO $$ BEGIN EXECUTE format('CREATE TABLE t (%I int)', E'gr\366\337e'); END $$", database="legacy")
     with pytest.raises(Refused, match="legacy") as error:
@@ -255,7 +255,9 @@ def test_an_owner_restores_a_clusters_backup(cluster: Postgres, empty: Postgres,
     assert empty.state() == before
 
 
-def test_a_target_time_with_only_logical_backups(cluster: Postgres, store: LocalDirectory, tmp_path: Path) -> None:
+def test_target_time_with_only_logical_backups_suggests_a_logical_restore(
+    cluster: Postgres, store: LocalDirectory, tmp_path: Path
+) -> None:
     make_backup(store, cluster)
     options = ("--to-directory", str(tmp_path / "data"), "--target-time", "2026-03-01 14:05:00+00")
     assert "--to URL" in matriarch("restore", "--store", store.address, *options, code=3)

@@ -1,4 +1,4 @@
-"""A database's own settings, and the search path that its functions need: all is read as it was at the source."""
+"""A restore interprets data as the source did, with the database's settings and its functions' search path."""
 
 from __future__ import annotations
 
@@ -23,11 +23,11 @@ def test_a_databases_own_settings_and_triggers_do_not_stop_its_restore(
 ) -> None:
     compare = restore.compare_database
 
-    async def in_its_time(session: Session, *more: Any) -> list[Difference]:
+    async def compare_without_timeout(session: Session, *more: Any) -> list[Difference]:
         assert await session.fetchval("SHOW transaction_timeout") == "0"
         return await compare(session, *more)
 
-    monkeypatch.setattr(restore, "compare_database", in_its_time)
+    monkeypatch.setattr(restore, "compare_database", compare_without_timeout)
     target.sql("CREATE DATABASE shop")
     target.sql(
         "CREATE TABLE t AS SELECT generate_series(1, 1000) i",
@@ -35,7 +35,7 @@ def test_a_databases_own_settings_and_triggers_do_not_stop_its_restore(
         "CREATE EVENT TRIGGER no ON ddl_command_start EXECUTE FUNCTION no()",
         "ALTER DATABASE shop SET default_transaction_read_only = on",
         "ALTER DATABASE shop SET transaction_timeout = '1min'",
-        "ALTER DATABASE shop SET statement_timeout = '1ms'",  # pg_amcheck's, too
+        "ALTER DATABASE shop SET statement_timeout = '1ms'",  # also applies to pg_amcheck
         database="shop",
     )
     make_backup(store, target, servers=[target.server()])
@@ -47,7 +47,7 @@ def test_a_databases_own_settings_and_triggers_do_not_stop_its_restore(
 
 
 @pytest.mark.parametrize("form", ["plain", "directory"])
-def test_rows_are_judged_in_the_time_zone_of_their_database(
+def test_constraints_are_checked_in_the_time_zone_of_their_database(
     target: Postgres, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, form: str
 ) -> None:
     monkeypatch.setattr(large_tables, "LEAST", 0)
@@ -58,14 +58,14 @@ def test_rows_are_judged_in_the_time_zone_of_their_database(
         "INSERT INTO t SELECT i, '2026-03-01 23:30+00', '2026-03-02' FROM generate_series(1, 500) i",
         database="shop",
     )
-    mine = local(tmp_path / "own")
-    make_backup(mine, target, servers=[target.server()], task={"form": form} if form == "directory" else {})
-    do_restore(mine, target, mode="in-place")
+    store = local(tmp_path / "own")
+    make_backup(store, target, servers=[target.server()], task={"form": form} if form == "directory" else {})
+    do_restore(store, target, mode="in-place")
     assert rows(target) == 500
 
 
 @pytest.mark.parametrize("form", ["plain", "directory"])
-def test_money_comes_into_a_server_of_another_currency(target: Postgres, tmp_path: Path, form: str) -> None:
+def test_money_is_restored_into_a_server_with_another_currency(target: Postgres, tmp_path: Path, form: str) -> None:
     target.sql("CREATE DATABASE shop", "ALTER DATABASE shop SET lc_monetary = 'de_DE.UTF-8'")
     target.sql(
         "CREATE TABLE t AS SELECT i, (i * 1234.5)::numeric::money AS price FROM generate_series(1, 500) i",
@@ -74,24 +74,24 @@ def test_money_comes_into_a_server_of_another_currency(target: Postgres, tmp_pat
         "CREATE MATERIALIZED VIEW said AS SELECT price::text FROM t WHERE i = 1",
         database="shop",
     )
-    mine = local(tmp_path / "own")
-    make_backup(mine, target, servers=[target.server()], task={"form": form})
-    do_restore(mine, target, mode="in-place")
+    store = local(tmp_path / "own")
+    make_backup(store, target, servers=[target.server()], task={"form": form})
+    do_restore(store, target, mode="in-place")
     target.sql("INSERT INTO t (i) VALUES (501)", database="shop")
-    look = """SELECT sum(price)::numeric, pg_get_expr(indpred, indrelid) FROM t, pg_index
+    query = """SELECT sum(price)::numeric, pg_get_expr(indpred, indrelid) FROM t, pg_index
               WHERE indexrelid = 'dear'::regclass GROUP BY 2"""
     predicate = "(price > '1.234,50 €'::money)"
-    assert target.sql(look, database="shop") == [(Decimal("154622359.5"), predicate)]
+    assert target.sql(query, database="shop") == [(Decimal("154622359.5"), predicate)]
     assert target.sql("SELECT price FROM said", database="shop") == [("1.234,50 €",)]
 
 
 @pytest.mark.parametrize(
     ("form", "least"), [("plain", 1 << 40), ("plain", 0), ("directory", 0)], ids=["plain", "big tables", "directory"]
 )
-def test_functions_that_rows_need_find_what_they_call(
+def test_functions_called_while_loading_rows_resolve_unqualified_names(
     target: Postgres, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, form: str, least: int
 ) -> None:
-    """As at the source, by the search path of whoever writes; a dump's own is empty."""
+    """At the source they use the search path of the writing session, but a dump sets an empty one."""
     monkeypatch.setattr(large_tables, "LEAST", least)
     target.sql("CREATE ROLE keeper", "CREATE DATABASE shop OWNER keeper", "CREATE DATABASE odd")
     target.sql('ALTER DATABASE odd SET search_path = "a, b", public')
@@ -106,16 +106,16 @@ def test_functions_that_rows_need_find_what_they_call(
             "INSERT INTO t SELECT i, 'Ä' || i FROM generate_series(1, 500) i",
             database=name,
         )
-    mine = local(tmp_path / "own")
-    make_backup(mine, target, servers=[target.server()], task={"form": form} if form == "directory" else {})
-    do_restore(mine, target, mode="in-place")
+    store = local(tmp_path / "own")
+    make_backup(store, target, servers=[target.server()], task={"form": form} if form == "directory" else {})
+    do_restore(store, target, mode="in-place")
     assert rows(target) == 500
     kept = "SELECT datname, setconfig FROM pg_db_role_setting JOIN pg_database d ON d.oid = setdatabase"
     assert target.sql(kept) == [("odd", ['search_path="a, b", public'])]
 
 
 @pytest.mark.parametrize("whose", ["ALTER ROLE keeper", "ALTER SYSTEM"])
-def test_the_search_path_of_rows_may_be_set_outside_of_the_database(
+def test_search_path_for_loading_rows_can_come_from_a_role_or_the_server(
     store: LocalDirectory, target: Postgres, whose: str
 ) -> None:
     target.sql("CREATE ROLE keeper", "CREATE DATABASE shop OWNER keeper")
@@ -149,11 +149,10 @@ UNION ALL SELECT pg_get_viewdef('public.v') ORDER BY 1
 @pytest.mark.parametrize(
     ("form", "least"), [("plain", 1 << 40), ("plain", 0), ("directory", 0)], ids=["plain", "big tables", "directory"]
 )
-def test_definitions_call_what_they_called(
+def test_restored_definitions_bind_to_the_same_functions(
     target: Postgres, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, form: str, least: int
 ) -> None:
-    """PostgreSQL prefers a function of exactly these types, wherever it stands in the path, and a dump names its own
-    functions alone."""
+    """PostgreSQL prefers an exact type match anywhere in the path, and a dump leaves built-in functions unqualified."""
     monkeypatch.setattr(large_tables, "LEAST", least)
     target.sql("CREATE DATABASE shop")
     checked = "CHECK (num_nonnulls(i, j) = 1)"
@@ -175,14 +174,14 @@ def test_definitions_call_what_they_called(
     )
     sources = "SELECT proname, prosrc, proconfig FROM pg_proc WHERE pronamespace = 'public'::regnamespace ORDER BY 1"
     before = [target.sql("SET search_path = ''", query, database="shop") for query in (_BOUND, sources)]
-    mine = local(tmp_path / "own")
-    make_backup(mine, target, servers=[target.server()], task={"form": form} if form == "directory" else {})
-    do_restore(mine, target, mode="in-place")
+    store = local(tmp_path / "own")
+    make_backup(store, target, servers=[target.server()], task={"form": form} if form == "directory" else {})
+    do_restore(store, target, mode="in-place")
     assert rows(target) == 500
     assert [target.sql("SET search_path = ''", query, database="shop") for query in (_BOUND, sources)] == before
 
 
-def test_definitions_that_call_functions_find_what_those_call(target: Postgres, tmp_path: Path) -> None:
+def test_functions_in_definitions_resolve_their_nested_calls(target: Postgres, tmp_path: Path) -> None:
     target.sql("CREATE DATABASE shop")
     target.sql(
         "CREATE FUNCTION inner_(int) RETURNS int IMMUTABLE LANGUAGE sql AS 'SELECT $1 / 2'",
@@ -201,13 +200,13 @@ def test_definitions_that_call_functions_find_what_those_call(target: Postgres, 
         "INSERT INTO named SELECT i * 2 FROM t",
         database="shop",
     )
-    mine = local(tmp_path / "own")
-    make_backup(mine, target, servers=[target.server()])
+    store = local(tmp_path / "own")
+    make_backup(store, target, servers=[target.server()])
     tracker = ProgressTracker()
-    do_restore(mine, target, mode="in-place", tracker=tracker)
-    (said,) = tracker.warnings
-    assert 'ANALYZE of shop failed for "public"."named"' in said
-    assert "inner_(integer) does not exist" in said
+    do_restore(store, target, mode="in-place", tracker=tracker)
+    (warning,) = tracker.warnings
+    assert 'ANALYZE of shop failed for "public"."named"' in warning
+    assert "inner_(integer) does not exist" in warning
     analyzed = "SELECT DISTINCT tablename FROM pg_stats WHERE schemaname = 'public' ORDER BY 1"
     assert target.sql(analyzed, database="shop") == [("part",), ("parts",), ("t",)]
     assert rows(target) == 500
@@ -215,20 +214,20 @@ def test_definitions_that_call_functions_find_what_those_call(target: Postgres, 
     assert target.sql("SELECT proname FROM pg_proc WHERE oid >= 16384 AND proconfig IS NOT NULL", database="shop") == []
 
 
-def test_a_database_to_make_others_of_is_one_again(target: Postgres, tmp_path: Path) -> None:
+def test_template_database_is_restored_as_a_template(target: Postgres, tmp_path: Path) -> None:
     target.sql(
         "CREATE DATABASE forms IS_TEMPLATE true", "CREATE DATABASE shut IS_TEMPLATE true ALLOW_CONNECTIONS false"
     )
     target.sql("CREATE TABLE form AS SELECT 1", database="forms")
-    mine = local(tmp_path / "own")
+    store = local(tmp_path / "own")
     kind = "SELECT datistemplate FROM pg_database WHERE datname = 'forms'"
     try:
-        opened = make_backup(mine, target, servers=[target.server()])
+        opened = make_backup(store, target, servers=[target.server()])
         assert "not in the backup: shut" in opened.body.warnings[0]
-        assert do_restore(mine, target, mode="in-place").kept == ()
+        assert do_restore(store, target, mode="in-place").kept == ()
         assert target.sql(kind) == [(True,)]
         target.sql("ALTER DATABASE forms IS_TEMPLATE false", "DROP DATABASE forms")
-        do_restore(mine, target, restore_id="again")
+        do_restore(store, target, restore_id="again")
         assert target.sql(kind) == [(True,)]
         assert target.sql("SELECT * FROM form", database="forms") == [(1,)]
     finally:
@@ -236,8 +235,8 @@ def test_a_database_to_make_others_of_is_one_again(target: Postgres, tmp_path: P
             target.sql(f"ALTER DATABASE {name} IS_TEMPLATE false")
 
 
-def test_in_a_new_cluster_the_path_of_all_roles_counts_before_they_have_it(target: Postgres, tmp_path: Path) -> None:
-    """It is set last, since it could change how the rest is read."""
+def test_search_path_of_all_roles_applies_while_loading_a_new_cluster(target: Postgres, tmp_path: Path) -> None:
+    """The setting itself is restored last, because it could change how the rest of the dump is read."""
     target.sql("CREATE DATABASE shop", "ALTER ROLE ALL SET search_path = odd, public")
     target.sql(
         "CREATE SCHEMA odd",

@@ -1,4 +1,4 @@
-"""A backup in a directory, by several sessions at a time: what comes out of it is what went in, or nothing counts."""
+"""Parallel backups in the directory format either restore exactly or fail as a whole."""
 
 from __future__ import annotations
 
@@ -47,8 +47,8 @@ from tests.postgres.backup.commands import decrypt
 from tests.postgres.backup.timing import at_first_rows
 
 pytestmark = [
-    pytest.mark.skipif(NATIVE is None, reason="there was no compiler"),
-    pytest.mark.usefixtures("every_table_apart", "small_stretches"),
+    pytest.mark.skipif(NATIVE is None, reason="needs the compiled extension"),
+    pytest.mark.usefixtures("all_tables_large", "small_ranges"),
 ]
 
 BIG = (
@@ -69,33 +69,33 @@ BIG = (
 
 
 @pytest.fixture
-def small_stretches(monkeypatch: pytest.MonkeyPatch) -> None:
-    """As if tables were as big as those that are cut."""
+def small_ranges(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Split even small tables into several ranges."""
     monkeypatch.setattr(parallel, "RANGE_BYTES", 2 << 20)
 
 
 @pytest.fixture(scope="module")
 def big(source: Postgres) -> Iterator[str]:
-    """One table of many stretches, one with a row of several MiB, and what comes after rows."""
+    """A database with a table of many ranges, a row of several MiB, and post-data objects."""
     source.sql("CREATE DATABASE big")
     source.sql(*BIG, database="big")
     yield "big"
     source.sql("DROP DATABASE big WITH (FORCE)")
 
 
-def spread(store: Store, source: Postgres, *databases: str, **how: Any) -> OpenedManifest:
-    return make_backup(store, source, task={"form": "directory", "jobs": 3, "databases": databases}, **how)
+def directory_backup(store: Store, source: Postgres, *databases: str, **options: Any) -> OpenedManifest:
+    return make_backup(store, source, task={"form": "directory", "jobs": 3, "databases": databases}, **options)
 
 
-def lines(server: Postgres, database: str) -> list[str]:
-    """Of its dump, without their order: rows lie as their stretches came."""
+def dump_lines(server: Postgres, database: str) -> list[str]:
+    """Return the dump's lines sorted, because the order of rows depends on which range was loaded first."""
     return sorted(server.dump(database).splitlines())
 
 
 @pytest.mark.core
-def test_a_restored_server_is_the_backed_up_one(source: Postgres, target: Postgres, tmp_path: Path, big: str) -> None:
+def test_restored_server_matches_the_source(source: Postgres, target: Postgres, tmp_path: Path, big: str) -> None:
     store = local(tmp_path / "store")
-    opened = spread(store, source)
+    opened = directory_backup(store, source)
     assert {d.name for d in opened.details.databases} == {"app", ODD, big}
     assert sum(p.table == "a" for p in opened.details.parts) > 5
     assert len(keys_in(store, "logical")) == 1 + len(opened.details.parts)
@@ -106,14 +106,14 @@ def test_a_restored_server_is_the_backed_up_one(source: Postgres, target: Postgr
     assert (result.tables, result.rows) == (opened.body.tables, opened.body.rows)
     assert target.databases() == source.databases()
     for name in ("app", ODD, big):
-        assert lines(target, name) == lines(source, name)
+        assert dump_lines(target, name) == dump_lines(source, name)
 
 
-def test_one_session_for_a_large_database_is_told(
+def test_large_database_read_by_one_session_gets_a_warning(
     source: Postgres, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, big: str
 ) -> None:
     monkeypatch.setattr(directory_objects, "LARGE", 0)
-    warnings = spread(local(tmp_path / "store"), source, ODD, big).body.warnings
+    warnings = directory_backup(local(tmp_path / "store"), source, ODD, big).body.warnings
     assert [w for w in warnings if "one session" in w] == [
         (
             f"All rows of {ODD} were read by one session; for the possible causes, see Large databases in "
@@ -122,9 +122,11 @@ def test_one_session_for_a_large_database_is_told(
     ]
 
 
-def test_three_commands_without_matriarch(source: Postgres, target: Postgres, tmp_path: Path, big: str) -> None:
+def test_documented_commands_restore_without_matriarch(
+    source: Postgres, target: Postgres, tmp_path: Path, big: str
+) -> None:
     """Run the commands of docs/recovery/README.md."""
-    spread(local(tmp_path / "store"), source)
+    directory_backup(local(tmp_path / "store"), source)
     (tmp_path / "key").write_bytes(KEY.secret)
     out = tmp_path / "sql"
     decrypt("backup", tmp_path / "key", tmp_path / "store", out)
@@ -139,23 +141,23 @@ def test_three_commands_without_matriarch(source: Postgres, target: Postgres, tm
     for name in ("app", "big"):
         run(f"ls {out}/{name}/*.sql | xargs -P 4 -n 1 psql -X -q -v ON_ERROR_STOP=1 -d {name} -f")
         run(f"pg_restore --exit-on-error -j 4 -d {name} {out}/{name}/after.dump")
-        assert lines(target, name) == lines(source, name)
+        assert dump_lines(target, name) == dump_lines(source, name)
 
 
 @pytest.fixture(scope="module")
-def made(source: Postgres, big: str, tmp_path_factory: pytest.TempPathFactory) -> Path:
+def backup_folder(source: Postgres, big: str, tmp_path_factory: pytest.TempPathFactory) -> Path:
     """A store with one backup of `big`."""
     folder = tmp_path_factory.mktemp("directory") / "store"
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(parallel, "RANGE_BYTES", 2 << 20)
         patch.setattr("matriarch.backup.postgresql.dump.large_tables.LEAST", 0)
-        spread(local(folder), source, big)
+        directory_backup(local(folder), source, big)
     return folder
 
 
 @pytest.fixture
-def store(made: Path, tmp_path: Path) -> LocalDirectory:
-    subprocess.run(["cp", "-a", made, tmp_path / "store"], check=True)
+def store(backup_folder: Path, tmp_path: Path) -> LocalDirectory:
+    subprocess.run(["cp", "-a", backup_folder, tmp_path / "store"], check=True)
     return local(tmp_path / "store")
 
 
@@ -180,10 +182,10 @@ DAMAGE = [
 
 @pytest.mark.parametrize("kind", ["rows", "after"])
 @pytest.mark.parametrize(("damage", "reason"), DAMAGE)
-def test_a_part_that_is_not_the_one(
+def test_altered_or_missing_part_is_refused(
     store: LocalDirectory, target: Postgres, kind: str, damage: Callable[[Path, Path], object], reason: str
 ) -> None:
-    """Found before anything is touched, by a restore and by a verification."""
+    """Both a restore and a verification detect the damage, before the target is changed."""
     path = parts(store, kind)[0]
     damage(path, parts(store, "rows")[1])
     before = target.state()
@@ -198,7 +200,7 @@ def test_a_part_that_is_not_the_one(
 
 
 @pytest.mark.parametrize("kind", ["rows", "after"])
-def test_damage_that_comes_between_the_check_and_the_load(
+def test_damage_between_the_check_and_the_load_is_detected(
     store: LocalDirectory, target: Postgres, monkeypatch: pytest.MonkeyPatch, kind: str
 ) -> None:
     monkeypatch.setattr(restore, "check_object", lambda *_: {})
@@ -210,7 +212,7 @@ def test_damage_that_comes_between_the_check_and_the_load(
     assert target.state() == before
 
 
-def test_in_place_of_what_is_there(store: LocalDirectory, target: Postgres) -> None:
+def test_in_place_restore_replaces_the_existing_database(store: LocalDirectory, target: Postgres) -> None:
     target.sql("CREATE DATABASE big")
     target.sql("CREATE TABLE old (i int)", database="big")
     with pytest.raises(Refused, match="not empty"):
@@ -221,33 +223,33 @@ def test_in_place_of_what_is_there(store: LocalDirectory, target: Postgres) -> N
     assert do_restore(store, target, mode="in-place", keep_old=True, restore_id="2").already_done
 
 
-def test_into_a_server_that_pg_restore_is_too_new_for(
+def test_server_too_old_for_pg_restore_is_loaded_with_psql(
     store: LocalDirectory, target: Postgres, source: Postgres, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """PostgreSQL 14 to 16: psql does it all."""
+    """PostgreSQL 14 to 16 reject a setting that pg_restore sends."""
     original = loader.ParallelLoad._pg_restore
 
-    def refused(load: Any, part: Part, archive: int, *options: str, **more: Any) -> bytes:
+    def reject_direct_connection(load: Any, part: Part, archive: int, *options: str, **more: Any) -> bytes:
         assert "--dbname" not in options, 'unrecognized configuration parameter "transaction_timeout"'
         return original(load, part, archive, *options, **more)
 
-    monkeypatch.setattr(loader.ParallelLoad, "_pg_restore", refused)
+    monkeypatch.setattr(loader.ParallelLoad, "_pg_restore", reject_direct_connection)
     monkeypatch.setattr(Session, "get_server_version", lambda _: ServerVersion(14, 0, 0, "final", 0))
     do_restore(store, target)
-    assert lines(target, "big") == lines(source, "big")
+    assert dump_lines(target, "big") == dump_lines(source, "big")
 
 
-def test_an_index_that_can_not_be_built(
+def test_post_data_failure_leaves_the_target_unchanged(
     store: LocalDirectory, target: Postgres, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """pg_restore's words are told, and the target is as it was."""
+    """The error includes the message of pg_restore."""
     original = loader.ParallelLoad._after
 
-    def spoilt(load: Any, part: Part, place: str) -> None:
+    def break_foreign_key(load: Any, part: Part, place: str) -> None:
         target.sql("INSERT INTO b VALUES (-1, 'of no a')", database=place)
         original(load, part, place)
 
-    monkeypatch.setattr(loader.ParallelLoad, "_after", spoilt)
+    monkeypatch.setattr(loader.ParallelLoad, "_after", break_foreign_key)
     before = target.state()
     with pytest.raises(Corrupt, match="violates foreign key") as error:
         do_restore(store, target)
@@ -255,40 +257,40 @@ def test_an_index_that_can_not_be_built(
     assert target.state() == before
 
 
-def fails(source: Postgres, folder: Path, name: str, **how: Any) -> MatriarchError:
-    """And leaves neither objects nor sessions."""
+def failed_backup(source: Postgres, folder: Path, name: str, **options: Any) -> MatriarchError:
+    """Assert that a backup fails and leaves no objects or sessions. Return its error."""
     store = local(folder)
     sessions = "SELECT pid, backend_start FROM pg_stat_activity WHERE application_name ~ '^matriarch backup'"
-    before = set(source.sql(sessions))  # of other tests, which share the server
+    before = set(source.sql(sessions))  # other tests share the server
     with pytest.raises(MatriarchError) as error:
-        spread(store, source, name, **how)
+        directory_backup(store, source, name, **options)
     assert keys_in(store) == []
     assert [u.key for u in store.unfinished()] == []
     for _ in range(1200):
         if not set(source.sql(sessions)) - before:
             return error.value
         StopFlag().wait(0.05)
-    raise AssertionError("a session stays")
+    raise AssertionError("a backup session is still open")
 
 
 @pytest.mark.parametrize("which", ["rows 1", "rows 3"])
-def test_one_of_its_sessions_is_ended_in_the_middle(
+def test_terminated_session_fails_the_backup(
     source: Postgres, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, big: str, which: str
 ) -> None:
     end = f"""SELECT pg_terminate_backend(pid, 5000) FROM pg_stat_activity
               WHERE application_name ~ '^matriarch backup .* {which}$'"""
     at_first_rows(monkeypatch, lambda: source.sql(end))
-    error = fails(source, tmp_path / "store", big)
+    error = failed_backup(source, tmp_path / "store", big)
     assert isinstance(error, Unavailable)
     assert error.reason == "SourceChanged"
 
 
-def test_told_to_stop_among_the_rows(
+def test_stop_while_reading_rows_cancels_the_backup(
     source: Postgres, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, big: str
 ) -> None:
     stop = StopFlag()
     at_first_rows(monkeypatch, stop.set)
-    assert fails(source, tmp_path / "store", big, stop=stop).reason == "Cancelled"  # type: ignore[attr-defined]
+    assert failed_backup(source, tmp_path / "store", big, stop=stop).reason == "Cancelled"  # type: ignore[attr-defined]
 
 
 def test_rows_that_get_lost_on_the_way_fail_the_backup(
@@ -300,22 +302,22 @@ def test_rows_that_get_lost_on_the_way_fail_the_backup(
         original(reader, rows, lambda text: take(text[:-910]))  # a row
 
     monkeypatch.setattr(copy_reader._Reader, "__init__", lossy)
-    assert "were passed to the store" in str(fails(source, tmp_path / "store", big))
+    assert "were passed to the store" in str(failed_backup(source, tmp_path / "store", big))
 
 
-def test_killed_at_any_moment(source: Postgres, target: Postgres, tmp_path: Path, big: str) -> None:
-    """What is complete is whole; what is left is the sweeper's; and the Job's next attempt makes one backup."""
+def test_killed_job_leaves_only_intact_backups(source: Postgres, target: Postgres, tmp_path: Path, big: str) -> None:
+    """The Job's next attempt results in exactly one backup, and the sweeper removes the leftovers."""
     where = local(tmp_path / "store")
     server = ServerSpec(hosts=(str(source.folder),), tls=None)
-    lasts = 0.0
-    for kill in (1.5, 0.3, 0.5, 0.7, 0.9, 1.0):  # of the time that the first one took
+    duration = 0.0
+    for kill in (1.5, 0.3, 0.5, 0.7, 0.9, 1.0):  # fractions of the first run's duration
         name = BackupName(datetime.now(UTC).replace(microsecond=0), names.new_id())
         task = BackupTask(name=str(name), databases=(big,), form="directory", jobs=3)
         spec = JobSpec(
             task="backup", cluster=CLUSTER, store=StoreSpec(local=LocalStore(path=where.address)), keys=("k",),
             server=server, backup=task,
         )  # fmt: skip
-        for limit in (kill * lasts or None, None):
+        for limit in (kill * duration or None, None):
             began = time.monotonic()
             process = subprocess.Popen(
                 [sys.executable, "-m", "matriarch.backup.job"], env=job_environment(spec, tmp_path)
@@ -324,7 +326,7 @@ def test_killed_at_any_moment(source: Postgres, target: Postgres, tmp_path: Path
                 process.wait(limit)
             process.kill()
             process.wait()
-            lasts = lasts or time.monotonic() - began
+            duration = duration or time.monotonic() - began
             for manifest in catalog.read_catalog(where).manifests:
                 assert catalog.is_complete(where, manifest)
         assert process.returncode == 0
@@ -339,6 +341,6 @@ def test_killed_at_any_moment(source: Postgres, target: Postgres, tmp_path: Path
     assert do_restore(where, target).rows == 20002
 
 
-def test_deleted_it_is_gone(store: LocalDirectory) -> None:
+def test_delete_removes_all_parts_and_the_manifest(store: LocalDirectory) -> None:
     catalog.delete_backup(store, catalog.find(store, "latest"))
     assert keys_in(store, "logical", "manifests") == []

@@ -87,7 +87,7 @@ def hosted(target: Postgres, store: LocalDirectory) -> Iterator[Hosted]:
     target.sql("GRANT CONNECT ON DATABASE postgres TO PUBLIC")
 
 
-@pytest.mark.usefixtures("every_table_apart")
+@pytest.mark.usefixtures("all_tables_large")
 @pytest.mark.parametrize(
     ("form", "user"),
     [pytest.param("plain", "app", marks=pytest.mark.core), ("directory", "app"), ("plain", "postgres"),
@@ -260,7 +260,7 @@ def test_a_failed_restore_drops_the_database_that_it_created(hosted: Hosted) -> 
     assert hosted.server.databases() == ["postgres", "shop"]
 
 
-def test_the_way_back_from_a_partly_applied_deploy(hosted: Hosted, tmp_path: Path) -> None:
+def test_restore_reverts_a_partly_applied_deploy(hosted: Hosted, tmp_path: Path) -> None:
     url = hosted.server.url("shop", "app") + "&schema=public"
     store = ("--store", hosted.store.address)
     folder = tmp_path / "migrations"
@@ -342,7 +342,7 @@ def test_grants_by_the_providers_event_trigger_are_taken_back(hosted: Hosted) ->
     assert hosted.dump() == before
 
 
-@pytest.mark.usefixtures("every_table_apart")
+@pytest.mark.usefixtures("all_tables_large")
 @pytest.mark.parametrize("form", ["plain", "directory"])
 def test_a_table_that_its_owner_made_read_only(hosted: Hosted, form: str) -> None:
     hosted.owner("CREATE TABLE lines (id int REFERENCES orders)", "REVOKE ALL ON orders FROM app")

@@ -1,4 +1,4 @@
-"""A restore over a server in use: nothing changes before the switch, which is one step, and happens once."""
+"""A restore over a server in use changes nothing before the switch, which is atomic and happens once."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ from tests.postgres.backup.bed import (
 )
 
 
-def test_a_database_that_holds_something_is_not_replaced_unasked(store: LocalDirectory, shop: Postgres) -> None:
+def test_nonempty_database_is_not_replaced_by_default(store: LocalDirectory, shop: Postgres) -> None:
     before = shop.state()
     with pytest.raises(Refused) as error:
         do_restore(store, shop)
@@ -46,8 +46,8 @@ def test_a_database_that_holds_something_is_not_replaced_unasked(store: LocalDir
     assert rows(shop) == 500
 
 
-def test_an_empty_database_of_that_name_gives_way(store: LocalDirectory, shop: Postgres) -> None:
-    """As in a new cluster, whose bootstrap makes one."""
+def test_empty_database_of_the_same_name_is_replaced(store: LocalDirectory, shop: Postgres) -> None:
+    """The bootstrap of a new cluster creates such a database."""
     shop.sql("DROP DATABASE shop", "CREATE DATABASE shop")
     shop.sql("CREATE EXTENSION pg_stat_statements", database="shop")
     do_restore(store, shop, keep_old=True)
@@ -56,9 +56,9 @@ def test_an_empty_database_of_that_name_gives_way(store: LocalDirectory, shop: P
 
 
 @pytest.mark.core
-def test_replaced_in_one_step_while_clients_are_connected(store: LocalDirectory, shop: Postgres) -> None:
+def test_switch_is_atomic_while_clients_are_connected(store: LocalDirectory, shop: Postgres) -> None:
     async def client(end: asyncio.Event) -> set[int]:
-        """Sees the old state or the new one, never one in between."""
+        """Return the row counts seen, which must be those of the old or the new state."""
         seen = set()
         while not end.is_set():
             try:
@@ -72,7 +72,7 @@ def test_replaced_in_one_step_while_clients_are_connected(store: LocalDirectory,
             await asyncio.sleep(0)
         return seen
 
-    async def both() -> set[int]:
+    async def restore_under_load() -> set[int]:
         end = asyncio.Event()
         clients = [asyncio.ensure_future(client(end)) for _ in range(3)]
         request = RestoreRequest(
@@ -89,45 +89,45 @@ def test_replaced_in_one_step_while_clients_are_connected(store: LocalDirectory,
         return set().union(*await asyncio.gather(*clients))
 
     shop.sql("GRANT SELECT ON t TO keeper", database="shop")
-    # The grant is younger than the backup: after the switch the client is refused, before it sees 500 rows.
-    assert in_loop(both()) <= {500, 1000}
+    # The backup lacks this grant. The client sees 500 rows before the switch, and is refused after it.
+    assert in_loop(restore_under_load()) <= {500, 1000}
     assert rows(shop) == 1000
     assert shop.databases() == ["postgres", "shop"]
     assert shop.sql("SELECT datallowconn, datconnlimit FROM pg_database WHERE datname = 'shop'") == [(True, -1)]
 
 
-def test_nothing_is_replaced_once_clients_are_let_in_again(store: LocalDirectory, shop: Postgres) -> None:
-    """The Restore was deleted, and a node that nobody hears still runs its Job."""
+def test_nothing_is_replaced_after_the_connection_gate_reopens(store: LocalDirectory, shop: Postgres) -> None:
+    """The Restore was deleted, but its Job is still running on an unreachable node."""
     connected = "SELECT pid FROM pg_stat_activity WHERE datname = 'shop'"
     with subprocess.Popen(["psql", "-X", "-d", shop.url("shop")], stdin=subprocess.PIPE) as client:
-        while not (there := shop.sql(connected)):
+        while not (sessions := shop.sql(connected)):
             time.sleep(0.1)
         with pytest.raises(Refused, match="accepts client connections again"):
             do_restore(store, shop, mode="in-place", amcheck=False, behind_door=True)
-        assert shop.sql(connected) == there, "somebody who was let in was sent away"
+        assert shop.sql(connected) == sessions, "a client was disconnected"
         client.communicate()
     assert rows(shop) == 500
     assert shop.databases() == ["postgres", "shop"]
-    door = shop.folder / "data" / CLOSED
-    for word in ("", "refuses"):
-        door.write_text(word)
+    gate_file = shop.folder / "data" / CLOSED
+    for gate_state in ("", "refuses"):
+        gate_file.write_text(gate_state)
         with pytest.raises(Unavailable, match="just become the primary"):
             do_restore(store, shop, mode="in-place", amcheck=False, behind_door=True)
-    door.write_text("closed")
+    gate_file.write_text("closed")
     do_restore(store, shop, mode="in-place", amcheck=False, behind_door=True)
     assert rows(shop) == 1000
 
 
-def test_what_was_replaced_can_be_kept(store: LocalDirectory, shop: Postgres) -> None:
+def test_replaced_database_can_be_kept(store: LocalDirectory, shop: Postgres) -> None:
     result = do_restore(store, shop, mode="in-place", keep_old=True)
     (kept,) = result.kept
     assert shop.sql("SELECT count(*) FROM t", database=kept) == [(500,)]
-    # It does not get into the next backup, and nobody but a superuser gets into it.
+    # The next backup skips the kept database, and only superusers can connect to it.
     opened = make_backup(store, shop, servers=[shop.server()])
     assert [d.name for d in opened.details.databases] == ["shop"]
     with pytest.raises(asyncpg.TooManyConnectionsError):
         shop.sql("SELECT 1", database=kept, user="keeper")
-    # Unless it is given its place back, and clients are let in.
+    # It is backed up again once it has its old name and accepts connections.
     shop.sql("DROP DATABASE shop", "CREATE DATABASE other", f'ALTER DATABASE "{kept}" RENAME TO shop')
     opened = make_backup(store, shop, servers=[shop.server()])
     assert [d.name for d in opened.details.databases] == ["other"]
@@ -138,7 +138,9 @@ def test_what_was_replaced_can_be_kept(store: LocalDirectory, shop: Postgres) ->
 
 
 @pytest.mark.parametrize("why", ["ALLOW_CONNECTIONS false", "kept"])
-def test_what_no_safety_backup_has_is_not_replaced(store: LocalDirectory, shop: Postgres, why: str) -> None:
+def test_database_that_a_safety_backup_would_skip_is_not_replaced(
+    store: LocalDirectory, shop: Postgres, why: str
+) -> None:
     (shop.folder / "data" / CLOSED).write_text("closed")
     shop.sql("CREATE DATABASE legacy ALLOW_CONNECTIONS false")  # the restore does not touch it
     if why == "kept":
@@ -170,29 +172,29 @@ LACKING = {
 
 
 @pytest.mark.parametrize(
-    ("what", "said"),
+    ("what", "description"),
     [
         ("extension's table", "rows of public.queue"),
         ("user mapping", "options of user mappings (1)"),
     ],
 )
-def test_a_replaced_database_that_no_logical_backup_has_whole_is_kept(
-    store: LocalDirectory, shop: Postgres, what: str, said: str
+def test_replaced_database_is_kept_if_a_logical_backup_would_be_incomplete(
+    store: LocalDirectory, shop: Postgres, what: str, description: str
 ) -> None:
     (shop.folder / "data" / CLOSED).write_text("closed")
     shop.sql(*LACKING[what], database="shop")
     done = do_restore(store, shop, mode="in-place", amcheck=False, behind_door=True)
     assert rows(shop) == 1000
     (kept,) = done.kept
-    assert done.unsaved == f"{kept} ({said})"
+    assert done.unsaved == f"{kept} ({description})"
     assert shop.sql("SELECT count(*) FROM t", database=kept) == [(500,)]
-    # The next one replaces what a backup has, and leaves alone what was kept.
+    # The next restore drops a database that a backup covers, and leaves the kept one alone.
     again = do_restore(store, shop, restore_id="next", mode="in-place", amcheck=False, behind_door=True)
     assert (again.kept, again.unsaved) == ((), "")
     assert shop.databases() == ["postgres", "shop", kept]
 
 
-def test_the_second_run_of_a_finished_restore_only_tells(store: LocalDirectory, shop: Postgres) -> None:
+def test_second_run_of_a_finished_restore_only_reports_the_result(store: LocalDirectory, shop: Postgres) -> None:
     first = do_restore(store, shop, mode="in-place", restore_id="one", amcheck=False)
     shop.sql("INSERT INTO t VALUES (2000, 'written after the switch')", database="shop")
     again = do_restore(store, shop, mode="in-place", restore_id="one", amcheck=False)
@@ -222,10 +224,10 @@ def restore_job(folder: Path, store: Path, server: Postgres) -> subprocess.Popen
 
 
 @pytest.mark.parametrize(("number", "times"), [(signal.SIGKILL, 6), (signal.SIGTERM, 3)])
-def test_killed_at_any_moment_and_run_again(
+def test_killed_restore_completes_on_the_next_run(
     tmp_path: Path, store: LocalDirectory, shop: Postgres, number: signal.Signals, times: int
 ) -> None:
-    """Whenever it dies: the old data or the new, whole and open for clients; and the next run ends with the new."""
+    """After any kill, clients see either all of the old data or all of the new."""
     began = time.monotonic()
     assert restore_job(tmp_path / "job", tmp_path / "store", shop).wait(60) == 0
     took = time.monotonic() - began
@@ -250,13 +252,15 @@ def test_killed_at_any_moment_and_run_again(
         assert len(left) == 3  # postgres, shop and what it replaced
 
 
-def test_killed_inside_the_switch_and_never_run_again(tmp_path: Path, store: LocalDirectory, shop: Postgres) -> None:
-    """The Restore was deleted, or the node is lost: nobody would come to let clients in."""
+def test_kill_during_the_switch_leaves_the_old_database_open(
+    tmp_path: Path, store: LocalDirectory, shop: Postgres
+) -> None:
+    """If the Restore was deleted or the node is lost, no later run could reopen the database."""
 
     async def kill() -> None:
         session = await asyncpg.connect(host=str(shop.folder), user="postgres", database="postgres")
         async with session.transaction():
-            await session.execute("COMMENT ON DATABASE shop IS 'held'")  # nobody can rename it meanwhile
+            await session.execute("COMMENT ON DATABASE shop IS 'held'")  # this lock blocks the rename
             process = restore_job(tmp_path / "job", tmp_path / "store", shop)
             while not await session.fetch("SELECT FROM pg_locks WHERE locktype = 'object' AND NOT granted"):
                 assert process.poll() is None
@@ -269,9 +273,7 @@ def test_killed_inside_the_switch_and_never_run_again(tmp_path: Path, store: Loc
     assert rows(shop) == 500
 
 
-def test_the_switch_fails_and_everything_is_as_it_was(
-    store: LocalDirectory, shop: Postgres, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_failed_switch_changes_nothing(store: LocalDirectory, shop: Postgres, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(places, "_SWITCH_WAIT", 5.0)
     shop.sql("BEGIN", "DELETE FROM t", "PREPARE TRANSACTION 'held'", database="shop")
     before = shop.state()
@@ -284,11 +286,11 @@ def test_the_switch_fails_and_everything_is_as_it_was(
         shop.sql("ROLLBACK PREPARED 'held'", database="shop")
 
 
-def test_the_switch_loses_its_session_and_everything_is_as_it_was(
+def test_session_lost_during_the_switch_changes_nothing(
     store: LocalDirectory, shop: Postgres, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def lost(session: Session, *_: object) -> None:
-        """As by a failover."""
+        """Terminate the session, as a failover would."""
         await session.execute("SELECT pg_terminate_backend(pg_backend_pid())")
 
     monkeypatch.setattr(places, "_rename", lost)
@@ -297,7 +299,7 @@ def test_the_switch_loses_its_session_and_everything_is_as_it_was(
     assert rows(shop) == 500
 
 
-def test_two_restores_of_one_server_do_not_meet(
+def test_concurrent_restore_of_the_same_server_is_refused(
     store: LocalDirectory, shop: Postgres, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(places, "_LOCK_WAIT", 1.0)
@@ -320,7 +322,7 @@ def test_two_restores_of_one_server_do_not_meet(
     in_loop(held())
 
 
-def test_the_wrong_kind_of_target(store: LocalDirectory, shop: Postgres) -> None:
+def test_unknown_database_and_unprivileged_role_are_refused(store: LocalDirectory, shop: Postgres) -> None:
     with pytest.raises(Refused) as error:
         do_restore(store, replace(shop), backup="latest", databases=("nope",))
     assert error.value.reason == "BadSpec"

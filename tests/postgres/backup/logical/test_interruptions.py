@@ -1,4 +1,4 @@
-"""A backup killed at any step leaves none, or a whole one; the next attempt finishes it, the rest is swept."""
+"""A backup killed at any step is either absent or intact. The next attempt completes it, and leftovers are swept."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ NAME = "backup-2024-01-15T02:00:00.000Z-k3vq7m2xw4.sql.gz.enc"
 
 @pytest.fixture(scope="module")
 def small(source: Postgres) -> Iterator[str]:
-    """A database that is dumped in no time."""
+    """A database that is quick to dump."""
     source.sql("CREATE DATABASE small")
     source.sql("CREATE TABLE t AS SELECT generate_series(1, 100) AS i", database="small")
     yield "small"
@@ -48,16 +48,16 @@ def small(source: Postgres) -> Iterator[str]:
 
 
 class Crash(BaseException):
-    """The process is gone: nothing after it happens."""
+    """Simulates the death of the process, after which nothing else runs."""
 
 
-class Dying(LocalDirectory):
-    """A store under a process that dies at its `last`-th call; from then on it can do nothing any more."""
+class CrashingStore(LocalDirectory):
+    """A store that raises `Crash` on every call after the `last`-th, as if the process had died."""
 
     last = 10**9
     calls = 0
 
-    def _die(self) -> None:
+    def _before_call(self) -> None:
         self.calls += 1
         if self.calls > self.last:
             raise Crash
@@ -68,19 +68,19 @@ class Dying(LocalDirectory):
             return value
 
         def call(*args: Any, **more: Any) -> Any:
-            self._die()
+            self._before_call()
             return value(*args, **more)
 
         return call
 
 
-def test_dead_between_any_two_steps(tmp_path: Path, source: Postgres, small: str) -> None:
+def test_crash_between_any_two_store_calls_is_recoverable(tmp_path: Path, source: Postgres, small: str) -> None:
     last = 0
     finished = False
     while not finished:
         folder = tmp_path / str(last)
         folder.mkdir()
-        dying = Dying(LocalStore(path=str(folder)))
+        dying = CrashingStore(LocalStore(path=str(folder)))
         dying.last = last
         try:
             make_backup(dying, source, task={"name": NAME, "databases": (small,)})
@@ -90,11 +90,11 @@ def test_dead_between_any_two_steps(tmp_path: Path, source: Postgres, small: str
         store = local(folder)
         known = catalog.read_catalog(store)
         assert known.broken == ()
-        for manifest in known.manifests:  # what passes for a backup is one
-            whole(store)
+        for manifest in known.manifests:  # every listed backup must be intact
+            assert_backup_intact(store)
             assert manifest.body.file == NAME
         again = make_backup(store, source, task={"name": NAME, "databases": (small,)})
-        whole(store)
+        assert_backup_intact(store)
         assert keys_in(store, "logical") == [f"logical/{NAME}"]
         assert keys_in(store, "manifests") == [again.manifest.key]
         if known.manifests:
@@ -103,20 +103,20 @@ def test_dead_between_any_two_steps(tmp_path: Path, source: Postgres, small: str
     assert last > 10
 
 
-class Stopping(Dying):
-    """A store under a Job that is told to stop while its `last`-th call is under way; the call itself succeeds."""
+class StoppingStore(CrashingStore):
+    """A store that requests a stop of the Job during its `last`-th call. The call itself succeeds."""
 
-    tell: Callable[[], object] = staticmethod(lambda: None)
+    request_stop: Callable[[], object] = staticmethod(lambda: None)
 
-    def _die(self) -> None:
+    def _before_call(self) -> None:
         self.calls += 1
         if self.calls == self.last:
-            self.tell()
-            time.sleep(0.05)  # the loop hears of it before the call has done its work
+            self.request_stop()
+            time.sleep(0.05)  # let the event loop see the stop before the call completes
 
 
-def stopped_at(store: Stopping, source: Postgres, database: str) -> bool:
-    """Whether the backup was still under way when the call came."""
+def stopped_at(store: StoppingStore, source: Postgres, database: str) -> bool:
+    """Run a backup, and return whether the stop request interrupted it."""
     stop = StopFlag()
     request = engine.BackupRequest(
         store=store,
@@ -132,11 +132,11 @@ def stopped_at(store: Stopping, source: Postgres, database: str) -> bool:
         work = asyncio.ensure_future(engine.backup(request))
         loop = asyncio.get_running_loop()
 
-        def tell() -> None:
+        def request_stop() -> None:
             stop.set()
             loop.call_soon_threadsafe(work.cancel)
 
-        store.tell = tell
+        store.request_stop = request_stop
         await asyncio.wait([work])
         if work.cancelled():
             return True
@@ -147,18 +147,18 @@ def stopped_at(store: Stopping, source: Postgres, database: str) -> bool:
     return asyncio.run(run())
 
 
-def test_told_to_stop_in_any_call_of_the_store_it_leaves_nothing(tmp_path: Path, source: Postgres, small: str) -> None:
+def test_stop_during_any_store_call_leaves_nothing(tmp_path: Path, source: Postgres, small: str) -> None:
     last = 1
     while True:
         folder = tmp_path / str(last)
         folder.mkdir()
-        store = Stopping(LocalStore(path=str(folder)))
+        store = StoppingStore(LocalStore(path=str(folder)))
         store.last = last
         under_way = stopped_at(store, source, small)
         if store.calls < last:
             break
         after = local(folder)
-        if not keys_in(after, "manifests"):  # a stop after the manifest comes too late: that is a backup
+        if not keys_in(after, "manifests"):  # once the manifest is written, the backup is complete
             assert under_way
             assert list(after.unfinished()) == [], last
             assert [k for k in keys_in(after) if not k.startswith("keys/")] == [], last
@@ -166,7 +166,7 @@ def test_told_to_stop_in_any_call_of_the_store_it_leaves_nothing(tmp_path: Path,
     assert last > 10
 
 
-def whole(store: LocalDirectory) -> None:
+def assert_backup_intact(store: LocalDirectory) -> None:
     opened = manifest_reader.find_trusted(store, NAME, (KEY,), False)
     loader.check_object(store, opened, ProgressTracker(), StopFlag())
 
@@ -181,7 +181,7 @@ def test_the_manifest_of_an_attempt_that_lost_its_object_does_not_count(
     path.write_bytes(path.read_bytes()[:-1])
     second = make_backup(store, source, task={"name": NAME, "databases": (small,)})
     assert second.manifest.raw != first.manifest.raw
-    whole(store)
+    assert_backup_intact(store)
 
 
 def job(
@@ -215,7 +215,7 @@ def backup_spec(source: Postgres, store: StoreSpec, **task: Any) -> JobSpec:
 
 @contextmanager
 def blocked(source: Postgres, database: str) -> Iterator[None]:
-    """Somebody holds a table, so that the dump waits in its middle."""
+    """Lock a table in another session, so that the dump blocks partway through."""
     holder = subprocess.Popen(
         ["psql", "-X", "-q", "-d", f"host={source.folder} user=postgres dbname={database}"],
         stdin=subprocess.PIPE,
@@ -240,7 +240,7 @@ def eventually(condition: Callable[[], object], within: float = 60.0) -> None:
 
 
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGKILL])
-def test_a_job_that_is_killed_in_its_middle(
+def test_killed_job_leaves_no_backup_and_its_retry_succeeds(
     tmp_path: Path, source: Postgres, small: str, number: signal.Signals
 ) -> None:
     folder = tmp_path / "store"
@@ -258,7 +258,7 @@ def test_a_job_that_is_killed_in_its_middle(
         assert list(store.unfinished()) == []
         assert keys_in(store) == []
     assert keys_in(store, "manifests", "logical") == []
-    # Nothing of it goes on: no pg_dump, no session, no lock.
+    # No pg_dump, session or lock outlives the Job.
     eventually(
         lambda: (
             source.sql("SELECT count(*) FROM pg_stat_activity WHERE application_name LIKE 'matriarch backup%'")
@@ -268,21 +268,24 @@ def test_a_job_that_is_killed_in_its_middle(
     process = job(spec, tmp_path / "job")
     assert process.wait(60) == 0
     assert result(tmp_path / "job").ok
-    whole(store)
+    assert_backup_intact(store)
 
 
-def test_a_job_whose_store_never_answers_tells_its_end_before_it_is_killed(
+def test_job_with_a_hanging_store_reports_cancellation_before_it_is_killed(
     tmp_path: Path, source: Postgres, small: str, s3server: S3Server
 ) -> None:
-    hasty = ("-c", "from matriarch.jobs import main; main.SHUTDOWN_TIMEOUT = 2; main.main()")
+    short_shutdown = ("-c", "from matriarch.jobs import main; main.SHUTDOWN_TIMEOUT = 2; main.main()")
     with faultproxy.before(s3server) as proxy:
-        proxy.strike(
-            1, faultproxy.Fault.STALLED, for_good=True, of=lambda r: r.method == "PUT" and "/logical/" in r.target
+        proxy.inject(
+            1,
+            faultproxy.Fault.STALLED,
+            persistent=True,
+            matching=lambda r: r.method == "PUT" and "/logical/" in r.target,
         )
         store = StoreSpec(s3=s3_spec(proxy.server, "backups", tmp_path / "credentials", prefix="never-answers"))
-        with job(backup_spec(source, store, databases=(small,)), tmp_path / "job", hasty) as process:
+        with job(backup_spec(source, store, databases=(small,)), tmp_path / "job", short_shutdown) as process:
             try:
-                eventually(lambda: proxy.struck)
+                eventually(lambda: proxy.faulted)
                 process.terminate()
                 assert process.wait(faultproxy.HELD - 5) == job_spec.Exit.CANCELLED
             finally:
@@ -292,9 +295,7 @@ def test_a_job_whose_store_never_answers_tells_its_end_before_it_is_killed(
     assert "was not responding" in found.message
 
 
-def test_the_second_run_of_a_finished_job_tells_the_first_ones_result(
-    tmp_path: Path, source: Postgres, small: str
-) -> None:
+def test_second_run_of_a_finished_job_reports_the_first_result(tmp_path: Path, source: Postgres, small: str) -> None:
     spec = backup_spec(source, StoreSpec(local=LocalStore(path=str(tmp_path / "store"))), databases=(small,))
     (tmp_path / "store").mkdir()
     assert job(spec, tmp_path / "job").wait(60) == 0
@@ -306,10 +307,10 @@ def test_the_second_run_of_a_finished_job_tells_the_first_ones_result(
     assert [(d.name, d.owner) for d in first.backup.databases] == [(small, "postgres")]
 
 
-def test_the_store_dies_in_the_middle(
+def test_store_outage_fails_the_backup(
     tmp_path: Path, source: Postgres, small: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """No manifest, a reason, and the next attempt works."""
+    """The error has a reason, no manifest is written, and the next attempt succeeds."""
     monkeypatch.setattr("matriarch.repository.stores.remote.OUTAGE", 2.0)
     with s3_server.temporary(tmp_path / "s3") as server:
         server.make_bucket("backups")
@@ -328,7 +329,7 @@ def test_the_store_dies_in_the_middle(
         server.start()
         assert keys_in(store, "logical", "manifests") == []
         make_backup(store, source, task={"name": NAME, "databases": (small,)})
-        whole(store)  # type: ignore[arg-type]  # any store
+        assert_backup_intact(store)  # type: ignore[arg-type]  # any store
 
 
 def test_refusals_reach_the_result_and_the_exit_code(
@@ -352,7 +353,7 @@ def age(path: Path, by: timedelta) -> None:
     os.utime(path, (then, then))
 
 
-def test_the_sweeper_takes_the_dead_and_leaves_the_living(tmp_path: Path, source: Postgres, small: str) -> None:
+def test_sweeper_removes_only_abandoned_objects(tmp_path: Path, source: Postgres, small: str) -> None:
     folder = tmp_path / "store"
     store = local(folder)
     complete = make_backup(store, source, task={"databases": (small,)})
@@ -372,25 +373,25 @@ def test_the_sweeper_takes_the_dead_and_leaves_the_living(tmp_path: Path, source
             age(folder / catalog.marker_key(backup_id), marker)
         return paths
 
-    running = leftover("aaaaaaaaaa", marker=timedelta(minutes=2), by=old)  # a very long backup, and well
+    running = leftover("aaaaaaaaaa", marker=timedelta(minutes=2), by=old)  # a very long backup that is still running
     dead = leftover("bbbbbbbbbb", marker=timedelta(minutes=20), by=timedelta(minutes=30))
     young = leftover("cccccccccc", marker=None, by=timedelta(hours=1))
     forgotten = leftover("dddddddddd", marker=None, by=old)
-    stranger = folder / "logical" / "notes.txt"
-    stranger.write_text("somebody else's")
-    age(stranger, old)
+    foreign_file = folder / "logical" / "notes.txt"
+    foreign_file.write_text("somebody else's")
+    age(foreign_file, old)
 
-    for lacks in (None, lambda _: True):  # nobody knows whether the store lost manifests, or it did
+    for lacks in (None, lambda _: True):  # the store may have lost manifests, or is known to have
         catalog.sweep(store, lacks)
         assert all(p.exists() for p in forgotten)
     catalog.sweep(store, lambda _: False)
 
-    assert all(p.exists() for p in (*running, *young, stranger))
+    assert all(p.exists() for p in (*running, *young, foreign_file))
     assert not any(p.exists() for p in (*dead, *forgotten))
     assert (folder / complete.body.object.path).exists()
     assert keys_in(store, "running") == [catalog.marker_key("aaaaaaaaaa")]
 
-    # A manifest that can't be read might have named any of them.
+    # An unreadable manifest might refer to any of these objects.
     (folder / "manifests" / "0000000009-eeeeeeeeee.json").write_text("{")
     age(running[0], old)
     (folder / catalog.marker_key("aaaaaaaaaa")).unlink()
@@ -405,15 +406,15 @@ def test_a_running_backup_survives_a_sweep_at_any_moment(tmp_path: Path, source:
         eventually(lambda: any(u.key.startswith("logical/") for u in store.unfinished()))
         assert catalog.sweep(store) == []
     assert process.wait(60) == 0
-    whole(store)
+    assert_backup_intact(store)
 
 
-def test_deleting_is_whole_or_not_at_all(tmp_path: Path, source: Postgres, small: str) -> None:
+def test_deleting_a_backup_is_atomic(tmp_path: Path, source: Postgres, small: str) -> None:
     for last in range(8):
         folder = tmp_path / str(last)
         store = local(folder)
         opened = make_backup(store, source, task={"databases": (small,)})
-        dying = Dying(LocalStore(path=str(folder)))
+        dying = CrashingStore(LocalStore(path=str(folder)))
         dying.last = last
         with suppress(Crash):
             catalog.delete_backup(dying, opened.manifest)

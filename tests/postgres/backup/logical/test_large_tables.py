@@ -1,4 +1,4 @@
-r"""Big tables are read without pg_dump in between: the text is what pg_dump alone would have written, or nothing is."""
+"""Large tables are read without pg_dump. The result matches what pg_dump would have written, or the backup fails."""
 
 from __future__ import annotations
 
@@ -22,8 +22,8 @@ from tests.postgres.backup.bed import ODD, Postgres, do_restore, in_loop, keys_i
 from tests.postgres.backup.timing import at_first_rows
 
 pytestmark = [
-    pytest.mark.skipif(NATIVE is None, reason="there was no compiler"),
-    pytest.mark.usefixtures("every_table_apart"),
+    pytest.mark.skipif(NATIVE is None, reason="needs the compiled extension"),
+    pytest.mark.usefixtures("all_tables_large"),
 ]
 
 _ROWS = re.compile(r"^COPY ([^\n]*) FROM stdin;\n(.*?)^\\\.\n", re.MULTILINE | re.DOTALL)
@@ -54,7 +54,7 @@ def text_of(folder: Path, source: Postgres, *databases: str) -> str:
 
 
 def parts(text: str) -> tuple[dict[str, str], Counter[str]]:
-    """Rows by table, names as pg_dump writes them, and all other lines."""
+    """Split a dump into its rows, keyed by unquoted COPY header, and the counts of all other lines."""
     rows = {head.replace('"', ""): body for head, body in _ROWS.findall(text)}
     assert len(rows) == len(_ROWS.findall(text))
     rest = Counter(_ROWS.sub("", text).splitlines())
@@ -68,14 +68,14 @@ def parts(text: str) -> tuple[dict[str, str], Counter[str]]:
 def test_the_text_is_what_pg_dump_would_have_written(
     source: Postgres, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, name: str
 ) -> None:
-    here = parts(text_of(tmp_path / "apart", source, name))
+    ours = parts(text_of(tmp_path / "apart", source, name))
     monkeypatch.setattr(large_tables, "LEAST", 1 << 60)
-    there = parts(text_of(tmp_path / "alone", source, name))
-    assert here == there
-    assert here[0]
+    pg_dumps = parts(text_of(tmp_path / "alone", source, name))
+    assert ours == pg_dumps
+    assert ours[0]
 
 
-def test_a_restored_server_is_the_backed_up_one(source: Postgres, target: Postgres, tmp_path: Path, big: str) -> None:
+def test_restored_server_matches_the_source(source: Postgres, target: Postgres, tmp_path: Path, big: str) -> None:
     store = local(tmp_path / "store")
     opened = make_backup(store, source)
     result = do_restore(store, target)
@@ -87,8 +87,8 @@ def test_a_restored_server_is_the_backed_up_one(source: Postgres, target: Postgr
 
 
 @pytest.fixture
-def texts(monkeypatch: pytest.MonkeyPatch) -> list[sql_dump.SqlDump]:
-    """Those that were written."""
+def written_dumps(monkeypatch: pytest.MonkeyPatch) -> list[sql_dump.SqlDump]:
+    """Record every dump that is written."""
     found: list[sql_dump.SqlDump] = []
     original = sql_dump.SqlDump.write
 
@@ -100,11 +100,11 @@ def texts(monkeypatch: pytest.MonkeyPatch) -> list[sql_dump.SqlDump]:
     return found
 
 
-def test_tables_that_take_turns_are_whole(
+def test_interleaved_tables_are_restored_completely(
     source: Postgres, target: Postgres, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, big: str
 ) -> None:
-    """Also where one has a row that is larger than a turn."""
-    monkeypatch.setattr(copy_interleave, "PIECE", 0)  # whoever has rows takes the turn over
+    """One table has a row that is larger than an interleaved piece."""
+    monkeypatch.setattr(copy_interleave, "PIECE", 0)  # switch to any reader that has rows
     heads = [head for head, _ in _ROWS.findall(text_of(tmp_path / "text", source, big))]
     assert heads.count('"public"."a" ("i", "w")') > 1
     assert len(set(heads)) == 2
@@ -114,9 +114,14 @@ def test_tables_that_take_turns_are_whole(
     assert target.dump(big) == source.dump(big)
 
 
-def test_every_table_was_read_apart(source: Postgres, tmp_path: Path, big: str, texts: list[sql_dump.SqlDump]) -> None:
+def test_every_large_table_is_read_without_pg_dump(
+    source: Postgres, tmp_path: Path, big: str, written_dumps: list[sql_dump.SqlDump]
+) -> None:
     opened = make_backup(local(tmp_path / "store"), source, task={"databases": (big,)})
-    assert {key: rows.rows for key, rows in texts[0].sums.items()} == {("public", "a"): 20000, ("public", "b"): 2}
+    assert {key: rows.rows for key, rows in written_dumps[0].sums.items()} == {
+        ("public", "a"): 20000,
+        ("public", "b"): 2,
+    }
     tables = {t.name: t for t in opened.details.databases[0].tables}
     assert (tables["a"].rows, tables["a"].columns) == (20000, ("i", "w"))
     assert (tables["b"].rows, tables["b"].columns) == (2, ("i", "w", "last"))
@@ -131,15 +136,15 @@ def test_rows_that_get_lost_on_the_way_fail_the_backup(
         original(reader, rows, lambda text: take(text[:-910]))  # a row
 
     monkeypatch.setattr(copy_reader._Reader, "__init__", lossy)
-    error = fails(source, tmp_path / "store", big)
+    error = failed_backup(source, tmp_path / "store", big)
     assert error.reason == "DumpFailed"
     assert re.search(r"big has (\d+) bytes of SQL, but (?!\1)\d+ were passed to the store", str(error))
 
 
-def test_a_function_that_holds_a_line_like_copys(
-    source: Postgres, target: Postgres, tmp_path: Path, big: str, texts: list[sql_dump.SqlDump]
+def test_copy_header_in_a_function_body_does_not_distort_row_counts(
+    source: Postgres, target: Postgres, tmp_path: Path, big: str, written_dumps: list[sql_dump.SqlDump]
 ) -> None:
-    """What follows it is taken for the rows of another table; then the server's own count decides, and its hash."""
+    """The text after it looks like the rows of another table, so the server's own count and hash are used."""
     body = "BEGIN RETURN '\nCOPY public.b (i, w, last) FROM stdin;\n'; END"
     source.sql(f"CREATE FUNCTION f() RETURNS text LANGUAGE plpgsql AS $${body}$$", database=big)
     store = local(tmp_path / "store")
@@ -148,10 +153,10 @@ def test_a_function_that_holds_a_line_like_copys(
     assert do_restore(store, target).rows == 20002
 
 
-def test_a_table_that_a_restore_fills_by_way_of_its_root(
-    source: Postgres, target: Postgres, tmp_path: Path, big: str, texts: list[sql_dump.SqlDump]
+def test_partitions_loaded_through_their_root_are_left_to_pg_dump(
+    source: Postgres, target: Postgres, tmp_path: Path, big: str, written_dumps: list[sql_dump.SqlDump]
 ) -> None:
-    """Hashes of enums depend on OIDs: pg_dump loads through the root, and rows end in other leaves than before."""
+    """Enum hashes depend on OIDs, so pg_dump loads through the root, and rows may end up in different partitions."""
     source.sql(
         "CREATE TYPE kind AS ENUM ('a', 'b', 'c', 'd')",
         "CREATE TABLE h (k kind, n int) PARTITION BY HASH (k)",
@@ -161,7 +166,7 @@ def test_a_table_that_a_restore_fills_by_way_of_its_root(
     )
     store = local(tmp_path / "store")
     make_backup(store, source, task={"databases": (big,)})
-    assert set(texts[0].sums) == {("public", "a"), ("public", "b")}
+    assert set(written_dumps[0].sums) == {("public", "a"), ("public", "b")}
     for number in range(4):  # each with other OIDs
         target.sql("CREATE TYPE waste AS ENUM ()", *number * ["SELECT lo_create(0)"], "DROP TYPE waste")
         assert do_restore(store, target, restore_id=str(number), mode="in-place").rows == 20402
@@ -171,7 +176,7 @@ def test_a_table_that_a_restore_fills_by_way_of_its_root(
 
 
 def test_a_check_that_reads_another_table_gets_pg_dumps_order(
-    source: Postgres, target: Postgres, tmp_path: Path, big: str, texts: list[sql_dump.SqlDump],
+    source: Postgres, target: Postgres, tmp_path: Path, big: str, written_dumps: list[sql_dump.SqlDump],
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:  # fmt: skip
     source.sql(
@@ -183,11 +188,11 @@ def test_a_check_that_reads_another_table_gets_pg_dumps_order(
     store = local(tmp_path / "store")
     monkeypatch.setattr(large_tables, "LEAST", 1 << 20)  # z is not big
     make_backup(store, source, task={"databases": (big,)})
-    assert texts[0].sums == {}
+    assert written_dumps[0].sums == {}
     assert do_restore(store, target).rows == 20003
 
 
-def test_what_is_not_dumped_may_be_held_by_somebody(
+def test_lock_on_a_temporary_table_does_not_block_the_backup(
     source: Postgres, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, big: str
 ) -> None:
     monkeypatch.setitem(server_module._SESSION, "lock_timeout", "500")
@@ -204,21 +209,21 @@ def test_what_is_not_dumped_may_be_held_by_somebody(
     in_loop(hold_and_back_up())
 
 
-def test_the_table_of_locks_stays_the_applications(
-    source: Postgres, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, big: str, texts: list[sql_dump.SqlDump]
+def test_tables_are_left_to_pg_dump_if_they_would_take_too_many_locks(
+    source: Postgres, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, big: str, written_dumps: list[sql_dump.SqlDump]
 ) -> None:
-    room = """SELECT current_setting('max_locks_per_transaction')::int
+    capacity_query = """SELECT current_setting('max_locks_per_transaction')::int
               * (current_setting('max_connections')::int + current_setting('max_prepared_transactions')::int)"""
-    ((all_of_them,),) = source.sql(room)
-    monkeypatch.setattr(large_tables, "_LOCKS", all_of_them // 2 + 1)  # two tables
+    ((lock_capacity,),) = source.sql(capacity_query)
+    monkeypatch.setattr(large_tables, "_LOCKS", lock_capacity // 2 + 1)  # two tables
     make_backup(local(tmp_path / "store"), source, task={"databases": (big,)})
-    assert texts[0].sums == {}
+    assert written_dumps[0].sums == {}
 
 
-def test_rows_that_mean_ill_command_nothing(
+def test_malicious_rows_cannot_run_psql_commands(
     source: Postgres, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, big: str
 ) -> None:
-    """What psql reads after a wrong end of rows is within a `\\restrict` of a key that nobody else knows."""
+    """Any text that psql reads after a forged end of data is inside a `\\restrict` with a secret key."""
     text = text_of(tmp_path / "store", source, big)
     depth = 0
     keys: set[str] = set()
@@ -234,10 +239,10 @@ def test_rows_that_mean_ill_command_nothing(
     assert len(keys) == 3
 
 
-def fails(source: Postgres, folder: Path, name: str, **more: Any) -> Refused | Unavailable:
+def failed_backup(source: Postgres, folder: Path, name: str, **more: Any) -> Refused | Unavailable:
     store = local(folder)
     sessions = "SELECT pid, backend_start FROM pg_stat_activity WHERE application_name LIKE 'matriarch backup%'"
-    before = set(source.sql(sessions))  # of other tests, which share the server
+    before = set(source.sql(sessions))  # other tests share the server
     with pytest.raises(MatriarchError) as error:
         make_backup(store, source, task={"databases": (name,)}, **more)
     assert keys_in(store, "logical") == []
@@ -247,15 +252,17 @@ def fails(source: Postgres, folder: Path, name: str, **more: Any) -> Refused | U
             assert isinstance(error.value, Refused | Unavailable)
             return error.value
         StopFlag().wait(0.05)
-    raise AssertionError("a session stays")
+    raise AssertionError("a backup session is still open")
 
 
 @pytest.mark.parametrize("which", ["rows 1", "1", "2"])
-def test_one_of_its_sessions_is_ended_in_the_middle(
+def test_terminated_session_leaves_no_partial_backup(
     source: Postgres, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, big: str, which: str
 ) -> None:
-    """The backup fails and leaves nothing, or it is whole: pg_dumps write ahead of their reader, so that their sessions
-    may have ended well, or have nothing left to ask for, by the time that they are told to."""
+    """The backup either fails and leaves nothing, or is complete.
+
+    A pg_dump writes ahead of its reader, so its session may have no work left by the time it is terminated.
+    """
     end = f"""SELECT pg_terminate_backend(pid, 5000) FROM pg_stat_activity
               WHERE application_name ~ '^matriarch backup [0-9a-f]+ {which}$'"""
     at_first_rows(monkeypatch, lambda: source.sql(end))
@@ -265,13 +272,13 @@ def test_one_of_its_sessions_is_ended_in_the_middle(
         make_backup(store, source, task={"databases": (big,)})
     except Unavailable as error:
         reason = error.reason
-    assert reason == "SourceChanged" or (reason == "" and which != "rows 1")  # that one is in the middle of its table
+    assert reason == "SourceChanged" or (reason == "" and which != "rows 1")  # "rows 1" is still reading its table
     if reason:
         assert keys_in(store, "logical") == keys_in(store, "manifests") == []
     assert make_backup(store, source, task={"databases": (big,)}).body.rows == 20002
 
 
-def test_a_dump_that_fails_is_not_found_out_at_the_end(
+def test_failed_pg_dump_is_detected_early(
     source: Postgres, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, big: str
 ) -> None:
     original = sql_dump._dump_options
@@ -279,24 +286,24 @@ def test_a_dump_that_fails_is_not_found_out_at_the_end(
     monkeypatch.setattr(copy_reader, "_LOOK", 0.0)
     taken: list[int] = []
     at_first_rows(monkeypatch, lambda: taken.append(1))
-    error = fails(source, tmp_path / "store", big)
+    error = failed_backup(source, tmp_path / "store", big)
     assert error.reason == "DumpFailed"
     assert "nonsense" in str(error)
 
 
-def test_told_to_stop_among_the_rows(
+def test_stop_while_reading_rows_cancels_the_backup(
     source: Postgres, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, big: str
 ) -> None:
     stop = StopFlag()
     at_first_rows(monkeypatch, stop.set)
-    error = fails(source, tmp_path / "store", big, stop=stop)
+    error = failed_backup(source, tmp_path / "store", big, stop=stop)
     assert error.reason == "Cancelled"
 
 
-def test_told_to_stop_while_somebody_holds_a_table(
+def test_stop_while_waiting_for_a_table_lock_cancels_the_backup(
     source: Postgres, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, big: str
 ) -> None:
-    """The locks of the rows' session are taken at the beginning, and waiting for them ends too."""
+    """The session that reads rows takes its locks first, and a stop interrupts that wait too."""
     stop = StopFlag()
 
     async def held(_: Any) -> None:
@@ -304,17 +311,17 @@ def test_told_to_stop_while_somebody_holds_a_table(
         await asyncio.sleep(60)
 
     monkeypatch.setattr(copy_reader.CopyReader, "_begin", held)
-    error = fails(source, tmp_path / "store", big, stop=stop)
+    error = failed_backup(source, tmp_path / "store", big, stop=stop)
     assert error.reason == "Cancelled"
 
 
-def test_a_role_that_may_not_read_the_rows(
+def test_role_that_cannot_read_all_rows_is_refused(
     source: Postgres, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, big: str
 ) -> None:
     source.sql("ALTER ROLE matriarch_backup NOBYPASSRLS")
     source.sql("ALTER TABLE a ENABLE ROW LEVEL SECURITY", database=big)
     try:
-        error = fails(source, tmp_path / "store", big)
+        error = failed_backup(source, tmp_path / "store", big)
     finally:
         source.sql("ALTER ROLE matriarch_backup BYPASSRLS")
     assert isinstance(error, Refused)

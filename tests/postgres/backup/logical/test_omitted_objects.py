@@ -1,4 +1,4 @@
-"""What a dump can't carry to another server is left out and said, and no restore fails by it."""
+"""Objects that a dump cannot carry to another server are omitted with a warning, and do not fail the restore."""
 
 from __future__ import annotations
 
@@ -16,15 +16,15 @@ from matriarch.sql.server import Session
 from tests.postgres.backup.bed import Postgres, do_restore, in_loop, load_by_hand, local, make_backup
 
 
-def differs(opened: OpenedManifest, server: Postgres) -> list[str]:
-    """In what the server's `app` is not as in the backup."""
+def differences(opened: OpenedManifest, server: Postgres) -> list[str]:
+    """Return the objects in the server's database `app` that differ from the backup."""
 
-    async def look() -> list[str]:
+    async def compare() -> list[str]:
         async with server.server().session("app", name="test") as session:
             (database,) = opened.details.databases
             return [found.what for found in await compare_database(session, database, ProgressTracker())]
 
-    return in_loop(look())
+    return in_loop(compare())
 
 
 @pytest.mark.parametrize("form", ["plain", "directory"])
@@ -57,16 +57,16 @@ def test_materialized_views_of_foreign_tables_come_back_without_rows(
     target.sql("DROP DATABASE app")
     far.unlink()
     do_restore(store, target, amcheck=False)
-    look = "SELECT relname, relispopulated FROM pg_class WHERE relkind = 'm' ORDER BY relname COLLATE \"C\""
+    query = "SELECT relname, relispopulated FROM pg_class WHERE relkind = 'm' ORDER BY relname COLLATE \"C\""
     without = [("of Far", False), ("of_near", True), ("of_parts", False), ("of_view", False)]
-    assert target.sql(look, database="app") == without
-    (said,) = [w for w in opened.body.warnings if "foreign tables" in w]
-    assert '"public"."of Far", "public"."of_parts", "public"."of_view"' in said
-    assert "REFRESH MATERIALIZED VIEW" in said
+    assert target.sql(query, database="app") == without
+    (warning,) = [w for w in opened.body.warnings if "foreign tables" in w]
+    assert '"public"."of Far", "public"."of_parts", "public"."of_view"' in warning
+    assert "REFRESH MATERIALIZED VIEW" in warning
 
 
 @pytest.mark.parametrize("form", ["plain", "directory"])
-def test_a_materialized_view_that_can_no_longer_be_filled_fails_no_restore(
+def test_failed_materialized_view_refresh_does_not_fail_the_restore(
     target: Postgres, tmp_path: Path, form: str
 ) -> None:
     target.sql("CREATE DATABASE app")
@@ -84,8 +84,8 @@ def test_a_materialized_view_that_can_no_longer_be_filled_fails_no_restore(
     target.sql("DROP DATABASE app")
     tracker = ProgressTracker()
     do_restore(store, target, amcheck=False, tracker=tracker)
-    look = "SELECT relname, relispopulated FROM pg_class WHERE relkind = 'm' ORDER BY relname"
-    assert target.sql(look, database="app") == [("by $1;", False), ("of_view", False), ("well", True)]
+    query = "SELECT relname, relispopulated FROM pg_class WHERE relkind = 'm' ORDER BY relname"
+    assert target.sql(query, database="app") == [("by $1;", False), ("of_view", False), ("well", True)]
     assert target.sql("SELECT i FROM well ORDER BY i", database="app") == [(0,), (1,)]
     first, second = tracker.warnings
     assert first == 'passed over: REFRESH MATERIALIZED VIEW public."by $1;" (division by zero)'
@@ -93,10 +93,8 @@ def test_a_materialized_view_that_can_no_longer_be_filled_fails_no_restore(
 
 
 @pytest.mark.parametrize("form", ["plain", "directory"])
-def test_a_number_in_place_of_a_name_may_be_something_else_elsewhere(
-    target: Postgres, tmp_path: Path, form: str
-) -> None:
-    """OIDs of tables that were dropped: in the restored database others have them."""
+def test_columns_with_dangling_oids_are_not_compared(target: Postgres, tmp_path: Path, form: str) -> None:
+    """The OIDs of dropped tables may belong to other objects in the restored database."""
     target.sql("CREATE DATABASE app")
     target.sql(
         "CREATE DOMAIN thing AS regclass",
@@ -114,23 +112,23 @@ def test_a_number_in_place_of_a_name_may_be_something_else_elsewhere(
     target.sql("DROP DATABASE app")
     do_restore(store, target, amcheck=False)
     names = "SELECT count(*) > 0 FROM logged WHERE what::text !~ '^[0-9]+$'"
-    assert target.sql(names, database="app") == [(True,)], "this proves nothing"
+    assert target.sql(names, database="app") == [(True,)], "no OID was reused, so the test proves nothing"
     assert {t.name: t.columns for t in opened.details.databases[0].tables} == {
         "alone": (), "fine": ("what",), "logged": ("i", "t", "well")
     }  # fmt: skip
-    (said,) = [w for w in opened.body.warnings if "regclass" in w]
-    assert "public.alone.what, public.logged.them, public.logged.what" in said
+    (warning,) = [w for w in opened.body.warnings if "regclass" in w]
+    assert "public.alone.what, public.logged.them, public.logged.what" in warning
 
-    # What is compared still tells.
+    # The other columns and the row counts are still compared.
     target.sql("UPDATE logged SET t = 'x' WHERE i = 7", database="app")
-    assert differs(opened, target) == ["table public.logged"]
+    assert differences(opened, target) == ["table public.logged"]
     target.sql("DELETE FROM alone WHERE ctid = '(0,1)'", database="app")
-    assert differs(opened, target) == ["table public.alone", "table public.logged"]
+    assert differences(opened, target) == ["table public.alone", "table public.logged"]
 
 
 @pytest.mark.parametrize("form", ["plain", "directory"])
-def test_xml_that_loses_a_blank_line_each_time_it_is_written(target: Postgres, tmp_path: Path, form: str) -> None:
-    """PostgreSQL leaves the declaration out, and one line break after it."""
+def test_xml_that_changes_on_every_round_trip_is_not_compared(target: Postgres, tmp_path: Path, form: str) -> None:
+    """On output, PostgreSQL drops the XML declaration and one line break after it."""
     target.sql("CREATE DATABASE app")
     target.sql(
         "CREATE DOMAIN page AS xml",
@@ -144,14 +142,14 @@ def test_xml_that_loses_a_blank_line_each_time_it_is_written(target: Postgres, t
     opened = make_backup(store, target, servers=[target.server()], task={"form": form})
     target.sql("DROP DATABASE app")
     do_restore(store, target, amcheck=False)
-    (said,) = [w for w in opened.body.warnings if "xml" in w]
-    assert "public.logged.p, public.logged.them, public.logged.x" in said
+    (warning,) = [w for w in opened.body.warnings if "xml" in w]
+    assert "public.logged.p, public.logged.them, public.logged.x" in warning
     target.sql("UPDATE logged SET well = '<b/>' WHERE i = 1", database="app")
-    assert differs(opened, target) == ["table public.logged"]
+    assert differences(opened, target) == ["table public.logged"]
 
 
-def test_a_security_label_of_a_role_whose_provider_is_not_loaded(target: Postgres, tmp_path: Path) -> None:
-    """PostgreSQL Anonymizer masks by it: without the label the role reads what it was not to see."""
+def test_security_label_without_its_provider_is_skipped_with_a_warning(target: Postgres, tmp_path: Path) -> None:
+    """PostgreSQL Anonymizer masks data by this label. Without it, the role can read the unmasked data."""
     target.sql(
         "CREATE DATABASE app",
         "CREATE ROLE skynet LOGIN",
@@ -175,7 +173,7 @@ def test_a_role_created_during_the_backup_is_restored_without_login(
     target.sql("CREATE TABLE t AS SELECT 1 AS i", database="app")
     read_roles = roles.read_roles
 
-    async def later(session: Session, **options):
+    async def read_then_create_role(session: Session, **options):
         found = await read_roles(session, **options)
         async with target.server().session("app", name="test") as other:
             for statement in (
@@ -186,24 +184,26 @@ def test_a_role_created_during_the_backup_is_restored_without_login(
                 await other.execute(statement)
         return found
 
-    monkeypatch.setattr(roles, "read_roles", later)
+    monkeypatch.setattr(roles, "read_roles", read_then_create_role)
     store = local(tmp_path / "store")
     task = {"form": form, "compression": False}
     opened = make_backup(store, target, key=None, servers=[target.server()], task=task)
-    (said,) = [w for w in opened.body.warnings if "created during the backup" in w]
-    assert "without login: Käthe. " in said
-    look = """SELECT pg_get_userbyid(datdba)::text, has_table_privilege('Käthe', 'public.t', 'SELECT'), rolcanlogin
+    (warning,) = [w for w in opened.body.warnings if "created during the backup" in w]
+    assert "without login: Käthe. " in warning
+    query = """SELECT pg_get_userbyid(datdba)::text, has_table_privilege('Käthe', 'public.t', 'SELECT'), rolcanlogin
               FROM pg_database, pg_roles WHERE datname = 'app' AND rolname = 'Käthe'"""
     by_command = partial(do_restore, store, target, keys=(), amcheck=False)
     for load in (by_command, partial(load_by_hand, store, opened, target)):
         target.sql("DROP DATABASE app", 'DROP ROLE "Käthe"')
         load()
-        assert target.sql(look, database="app") == [("Käthe", True, False)]
+        assert target.sql(query, database="app") == [("Käthe", True, False)]
 
 
 @pytest.mark.parametrize("form", ["plain", "directory"])
-def test_what_only_a_superuser_may_own_comes_back_as_one_s(target: Postgres, tmp_path: Path, form: str) -> None:
-    """Its owner was one when he made it."""
+def test_superuser_only_objects_are_restored_with_a_superuser_as_owner(
+    target: Postgres, tmp_path: Path, form: str
+) -> None:
+    """Their owner was a superuser when it created them, but no longer is."""
     target.sql("CREATE ROLE app SUPERUSER", "CREATE DATABASE app")
     target.sql(
         "SET ROLE app",
@@ -219,19 +219,17 @@ def test_what_only_a_superuser_may_own_comes_back_as_one_s(target: Postgres, tmp
     target.sql("DROP DATABASE app")
     tracker = ProgressTracker()
     do_restore(store, target, amcheck=False, tracker=tracker)
-    look = """SELECT evtowner::regrole::text, fdwowner::regrole::text, obj_description(t.oid, 'pg_event_trigger')
+    query = """SELECT evtowner::regrole::text, fdwowner::regrole::text, obj_description(t.oid, 'pg_event_trigger')
               FROM pg_event_trigger t, pg_foreign_data_wrapper"""
-    assert target.sql(look, database="app") == [("postgres", "postgres", "it's here")]
-    assert [said.split(" (")[0] for said in tracker.warnings] == [
+    assert target.sql(query, database="app") == [("postgres", "postgres", "it's here")]
+    assert [warning.split(" (")[0] for warning in tracker.warnings] == [
         "passed over: ALTER FOREIGN DATA WRAPPER wrapped OWNER TO app",
         'passed over: ALTER EVENT TRIGGER "on all;" OWNER TO app',
     ]
 
 
-def test_a_role_whose_name_a_database_reads_by_another_encoding_did_not_come_late(
-    target: Postgres, tmp_path: Path
-) -> None:
-    """Names of roles have no encoding of their own, and some sequences of bytes are no text in that one."""
+def test_non_ascii_role_is_not_mistaken_for_a_new_one_in_another_encoding(target: Postgres, tmp_path: Path) -> None:
+    """Role names have no encoding of their own, and their bytes may be invalid in a database's encoding."""
     target.sql('CREATE ROLE "Käthe"', 'CREATE ROLE "Иван"')
     for encoding in ("LATIN1", "WIN1251"):
         target.sql(f"CREATE DATABASE {encoding} ENCODING '{encoding}' LOCALE 'C' TEMPLATE template0")
@@ -239,10 +237,10 @@ def test_a_role_whose_name_a_database_reads_by_another_encoding_did_not_come_lat
     assert not [w for w in opened.body.warnings if "created during the backup" in w]
 
 
-@pytest.mark.usefixtures("every_table_apart")
+@pytest.mark.usefixtures("all_tables_large")
 @pytest.mark.parametrize("form", ["plain", "directory"])
-def test_a_restore_that_fails_by_a_row_does_not_tell_what_is_in_it(target: Postgres, tmp_path: Path, form: str) -> None:
-    """Its message comes into a status and into Events, which more people read than the database."""
+def test_restore_error_does_not_quote_the_failing_row(target: Postgres, tmp_path: Path, form: str) -> None:
+    """The message appears in a status and in Events, which more people can read than the database."""
     target.sql("CREATE DATABASE app")
     target.sql(
         "SET app.open = 'yes'",

@@ -1,4 +1,4 @@
-"""Roles, their passwords, settings and rights: those that exist stay as they are, and a new cluster gets the rest."""
+"""Restoring roles, passwords, settings and privileges. Existing roles stay, and a new cluster gets the rest."""
 
 from __future__ import annotations
 
@@ -31,28 +31,28 @@ def test_memberships_that_were_revoked_do_not_come_back(store: LocalDirectory, t
     assert target.sql(members) == [("gone",)]
 
 
-def test_settings_of_all_roles_come_into_a_new_cluster_alone(store: LocalDirectory, target: Postgres) -> None:
-    look = "SELECT setconfig FROM pg_db_role_setting WHERE setrole = 0 AND setdatabase = 0"
+def test_settings_of_all_roles_are_restored_only_into_a_new_cluster(store: LocalDirectory, target: Postgres) -> None:
+    query = "SELECT setconfig FROM pg_db_role_setting WHERE setrole = 0 AND setdatabase = 0"
     target.sql("CREATE DATABASE shop")
     try:
         target.sql("ALTER ROLE ALL SET my.words TO 'it''s; \n two'", "ALTER ROLE ALL SET array_nulls TO off")
         target.sql("CREATE TABLE t AS SELECT ARRAY[NULL, 'a'] AS a", database="shop")
         make_backup(store, target, servers=[target.server()])
-        before = target.sql(look)
+        before = target.sql(query)
         target.sql("ALTER ROLE ALL RESET ALL")
         do_restore(store, target, mode="in-place", amcheck=False)
-        assert target.sql(look) == []
+        assert target.sql(query) == []
         target.sql("DROP DATABASE shop")
         do_restore(store, target, amcheck=False, restore_id="new")
-        assert target.sql(look) == before
+        assert target.sql(query) == before
     finally:
         target.sql("ALTER ROLE ALL RESET ALL")
 
 
-def test_rights_to_parameters_come_with_their_role_and_those_of_all_into_a_new_cluster(
+def test_parameter_grants_are_restored_only_for_new_roles_or_into_a_new_cluster(
     store: LocalDirectory, target: Postgres
 ) -> None:
-    look = """SELECT parname, grantee::regrole::text, privilege_type, is_grantable
+    query = """SELECT parname, grantee::regrole::text, privilege_type, is_grantable
               FROM pg_parameter_acl, aclexplode(paracl) WHERE grantee <> 10 ORDER BY 1, 2, 3"""
     revoke = "REVOKE ALL ON PARAMETER log_min_duration_statement, my.words FROM PUBLIC"
     target.sql("CREATE DATABASE shop", 'CREATE ROLE "a b"', 'CREATE ROLE "still here"')
@@ -64,25 +64,23 @@ def test_rights_to_parameters_come_with_their_role_and_those_of_all_into_a_new_c
             "GRANT SET ON PARAMETER log_min_duration_statement, my.words TO PUBLIC",
             "ALTER ROLE ALL SET array_nulls TO on",
         )
-        before = target.sql(look)
+        before = target.sql(query)
         assert len(before) == 6
         make_backup(store, target, servers=[target.server()])
         target.sql(revoke, 'DROP OWNED BY "still here"', 'DROP OWNED BY "a b"', 'DROP ROLE "a b"')
-        assert target.sql(look) == []
+        assert target.sql(query) == []
         do_restore(store, target, mode="in-place", amcheck=False)
-        assert target.sql(look) == [row for row in before if row[1] == '"a b"']
+        assert target.sql(query) == [row for row in before if row[1] == '"a b"']
         target.sql("DROP DATABASE shop", 'DROP OWNED BY "a b"', 'DROP ROLE "a b"')
         do_restore(store, target, amcheck=False, restore_id="new")
-        assert target.sql(look) == before
+        assert target.sql(query) == before
     finally:
         target.sql(revoke, "ALTER ROLE ALL RESET ALL")
 
 
-def test_a_right_to_a_parameter_that_the_target_does_not_know_is_passed_over(
-    store: LocalDirectory, target: Postgres
-) -> None:
-    """One that PostgreSQL no longer has, as after an upgrade to the next major version."""
-    look = "SELECT parname, grantee::regrole::text FROM pg_parameter_acl, aclexplode(paracl) WHERE grantee <> 10"
+def test_grant_on_an_unknown_parameter_is_skipped(store: LocalDirectory, target: Postgres) -> None:
+    """A newer major version of PostgreSQL may have removed the parameter."""
+    query = "SELECT parname, grantee::regrole::text FROM pg_parameter_acl, aclexplode(paracl) WHERE grantee <> 10"
     target.sql("CREATE DATABASE shop", "CREATE ROLE keeper")
     target.sql("CREATE TABLE t (i int)", database="shop")
     try:
@@ -97,8 +95,8 @@ def test_a_right_to_a_parameter_that_the_target_does_not_know_is_passed_over(
         target.sql("REVOKE ALL ON PARAMETER gone_since FROM PUBLIC")
         tracker = ProgressTracker()
         do_restore(store, target, amcheck=False, tracker=tracker)
-        assert target.sql(look) == [("log_statement", "keeper")]
-        assert [said.split(" (")[0] for said in tracker.warnings] == [
+        assert target.sql(query) == [("log_statement", "keeper")]
+        assert [warning.split(" (")[0] for warning in tracker.warnings] == [
             'passed over: GRANT ALTER SYSTEM ON PARAMETER "gone_since" TO "keeper"',
             'passed over: GRANT SET ON PARAMETER "gone_since" TO PUBLIC',
         ]
@@ -106,16 +104,16 @@ def test_a_right_to_a_parameter_that_the_target_does_not_know_is_passed_over(
         target.sql("DELETE FROM pg_parameter_acl WHERE parname = 'gone_since'")
 
 
-def test_passwords_come_into_no_log(store: LocalDirectory, target: Postgres, tmp_path: Path) -> None:
+def test_passwords_are_not_logged(store: LocalDirectory, target: Postgres, tmp_path: Path) -> None:
     target.sql("CREATE ROLE teller LOGIN PASSWORD 'word'", "CREATE DATABASE till OWNER teller")
-    mine = local(tmp_path / "own")
-    make_backup(mine, target, servers=[target.server()])
+    own_store = local(tmp_path / "own")
+    make_backup(own_store, target, servers=[target.server()])
     target.sql("DROP DATABASE till", "DROP ROLE teller", "ALTER SYSTEM SET log_statement = 'all'")
     target.sql("SELECT pg_reload_conf()")
     log = target.folder / "log"
     before = log.stat().st_size
     try:
-        do_restore(mine, target, amcheck=False)
+        do_restore(own_store, target, amcheck=False)
     finally:
         target.sql("ALTER SYSTEM RESET log_statement")
         target.sql("SELECT pg_reload_conf()")
@@ -124,8 +122,8 @@ def test_passwords_come_into_no_log(store: LocalDirectory, target: Postgres, tmp
 
 
 def test_a_new_clusters_owner_gets_all_but_the_password(store: LocalDirectory, target: Postgres) -> None:
-    """Bootstrap made it. On a server that others use too, roles stay as they are."""
-    look = """SELECT rolcreatedb, rolconnlimit, rolcanlogin, rolvaliduntil, rolconfig,
+    """Bootstrap has already created the role. On a server that has other data, existing roles are not changed."""
+    query = """SELECT rolcreatedb, rolconnlimit, rolcanlogin, rolvaliduntil, rolconfig,
               shobj_description(oid, 'pg_authid'),
               (SELECT rolpassword FROM pg_authid a WHERE a.oid = r.oid) FROM pg_roles r WHERE rolname = 'app'"""
     target.sql(
@@ -140,30 +138,30 @@ def test_a_new_clusters_owner_gets_all_but_the_password(store: LocalDirectory, t
 
     target.sql(*bootstrap, "CREATE DATABASE other")
     target.sql("CREATE TABLE t (i int)", database="other")
-    before = target.sql(look)
+    before = target.sql(query)
     do_restore(store, target, amcheck=False)
-    assert target.sql(look) == before
+    assert target.sql(query) == before
 
     target.sql("DROP DATABASE other", *bootstrap, "ALTER ROLE app PASSWORD 'new'")
-    password = target.sql(look)[0][-1]
+    password = target.sql(query)[0][-1]
     do_restore(store, target, amcheck=False, restore_id="new")
     settings = ["search_path=shop, public"]
-    assert target.sql(look) == [(True, 7, True, None, settings, "owns it", password)]
+    assert target.sql(query) == [(True, 7, True, None, settings, "owns it", password)]
 
 
-def test_a_failed_restore_takes_back_its_own_roles_alone(
+def test_failed_restore_drops_only_the_roles_that_it_created(
     store: LocalDirectory, shop: Postgres, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     shop.sql("GRANT SET ON PARAMETER log_statement TO keeper")
     make_backup(store, shop, servers=[shop.server()])
     shop.sql("DROP DATABASE shop WITH (FORCE)", "DROP OWNED BY keeper", "DROP ROLE keeper")
 
-    async def meanwhile(session: Session, *_: object) -> list[Difference]:
+    async def create_role_and_fail(session: Session, *_: object) -> list[Difference]:
         assert await session.fetchval("SELECT true FROM pg_roles WHERE rolname = 'keeper'")
         await session.execute("CREATE ROLE stranger LOGIN PASSWORD 'x'")
         return [Difference("table t", "is not as it was")]
 
-    monkeypatch.setattr(restore, "compare_database", meanwhile)
+    monkeypatch.setattr(restore, "compare_database", create_role_and_fail)
     with pytest.raises(Corrupt, match="table t"):
         do_restore(store, shop)
     assert shop.sql("SELECT rolname FROM pg_roles WHERE rolname IN ('keeper', 'stranger')") == [("stranger",)]

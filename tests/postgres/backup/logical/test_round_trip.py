@@ -1,4 +1,4 @@
-"""What goes into a backup comes out of it: every type, roles, databases with odd names, by S3 and by a folder."""
+"""Logical backups restore every type, roles and databases with unusual names, on every kind of store."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ def store(request: pytest.FixtureRequest, tmp_path: Path) -> Store:
 
 
 @pytest.mark.core
-def test_a_restored_server_is_the_backed_up_one(store: Store, source: Postgres, target: Postgres) -> None:
+def test_restored_server_matches_the_source(store: Store, source: Postgres, target: Postgres) -> None:
     opened = make_backup(store, source)
     assert {d.name for d in opened.details.databases} == {"app", ODD}
     assert keys_in(store, "logical") == [opened.body.object.path]
@@ -51,33 +51,33 @@ def test_a_restored_server_is_the_backed_up_one(store: Store, source: Postgres, 
         assert target.sql(query) == source.sql(query)
 
 
-def test_into_a_server_without_the_role_postgres(
+def test_restore_works_on_a_server_without_the_role_postgres(
     target: Postgres, short_folder: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """As `initdb -U dev` makes it."""
+    """`initdb -U dev` creates such a server."""
     target.sql("CREATE DATABASE app")
     target.sql(
         "CREATE FUNCTION nothing() RETURNS event_trigger LANGUAGE plpgsql AS 'BEGIN END'",
         "CREATE EVENT TRIGGER made ON ddl_command_end EXECUTE FUNCTION nothing()",
         database="app",
     )
-    mine = local(tmp_path / "store")
-    make_backup(mine, target, servers=[target.server()])
+    store = local(tmp_path / "store")
+    make_backup(store, target, servers=[target.server()])
     other = Postgres(short_folder / "dev")
     try:
         other.create().sql("CREATE ROLE dev LOGIN SUPERUSER")
         other.sql("ALTER ROLE postgres RENAME TO initial", user="dev")
         as_dev = other.server("dev")
         monkeypatch.setattr(other, "server", lambda: as_dev)
-        do_restore(mine, other, amcheck=False)
-        look = "SELECT evtowner::regrole::text, rolcanlogin FROM pg_event_trigger JOIN pg_roles r ON r.oid = evtowner"
-        assert other.sql(look, database="app", user="dev") == [("postgres", False)]
+        do_restore(store, other, amcheck=False)
+        query = "SELECT evtowner::regrole::text, rolcanlogin FROM pg_event_trigger JOIN pg_roles r ON r.oid = evtowner"
+        assert other.sql(query, database="app", user="dev") == [("postgres", False)]
     finally:
         other.stop()
 
 
 def test_every_statement_of_a_dump_is_understood(source: Postgres, target: Postgres) -> None:
-    """What is not, is loaded by the path of the dump, rows too."""
+    """Anything that the parser does not recognize, including rows, is loaded with the dump's own search path."""
     views = target.sql(
         "SELECT pg_get_viewdef(oid) FROM pg_class WHERE relkind = 'v' AND relnamespace IN "
         "('pg_catalog'::regnamespace, 'information_schema'::regnamespace) "
@@ -113,7 +113,7 @@ _SHARED = (
 )
 
 
-def test_what_retention_leaves_is_the_newest(store: Store, source: Postgres) -> None:
+def test_retention_keeps_the_newest_backup(store: Store, source: Postgres) -> None:
     old, new = (make_backup(store, source, task={"databases": ("app",)}) for _ in range(2))
     done = expire.retain(store, (KEY,), Retention(count=1), None)
     assert (done.deleted, done.kept, done.frozen) == ((old.body.id,), 1, None)
@@ -124,7 +124,7 @@ def test_what_retention_leaves_is_the_newest(store: Store, source: Postgres) -> 
 
 @pytest.mark.core
 def test_the_file_is_plain_sql_once_it_is_decrypted(tmp_path: Path, source: Postgres, target: Postgres) -> None:
-    """No lock-in: with the key, gunzip and psql do."""
+    """There is no lock-in: the key, gunzip and psql are enough."""
     store = local(tmp_path / "store")
     opened = make_backup(store, source)
     (tmp_path / "key").write_text(KEY.secret.hex())
@@ -143,7 +143,7 @@ def test_the_file_is_plain_sql_once_it_is_decrypted(tmp_path: Path, source: Post
         assert target.dump(name) == source.dump(name)
 
 
-def test_by_hand_what_databases_set_for_all_who_come_is_in_nobody_s_way(target: Postgres, tmp_path: Path) -> None:
+def test_database_settings_do_not_block_a_manual_load(target: Postgres, tmp_path: Path) -> None:
     target.sql("CREATE ROLE app", "CREATE DATABASE one", "CREATE DATABASE two")
     for name in ("one", "two"):
         target.sql(
@@ -164,7 +164,7 @@ def test_by_hand_what_databases_set_for_all_who_come_is_in_nobody_s_way(target: 
 
 @pytest.mark.parametrize("compression", [True, False])
 @pytest.mark.parametrize("encryption", [True, False])
-def test_the_name_says_how_it_was_made(
+def test_file_name_reflects_compression_and_encryption(
     tmp_path: Path, source: Postgres, target: Postgres, compression: bool, encryption: bool
 ) -> None:
     store = local(tmp_path / "store")

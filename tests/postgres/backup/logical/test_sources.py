@@ -1,4 +1,4 @@
-"""Where a backup is read from: a standby if there is one, and never a state that was not there."""
+"""The source of a logical backup: a standby if one is available, and always a consistent snapshot."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ from matriarch.repository import manifest_reader
 from matriarch.sql.server import Server
 from tests.postgres.backup.bed import KEY, Postgres, do_restore, in_loop, local, make_backup
 
-pytestmark = pytest.mark.usefixtures("every_table_apart")
+pytestmark = pytest.mark.usefixtures("all_tables_large")
 
 
 @pytest.fixture
@@ -44,18 +44,18 @@ def pair(tools: Path, short_folder: Path, tmp_path: Path) -> Iterator[tuple[Post
         primary.stop()
 
 
-def caught_up(primary: Postgres, standby: Postgres) -> None:
+def wait_until_caught_up(primary: Postgres, standby: Postgres) -> None:
     (lsn,) = primary.sql("SELECT pg_current_wal_flush_lsn()::text")[0]
     for _ in range(300):
         if standby.sql(f"SELECT pg_last_wal_replay_lsn() >= '{lsn}'") == [(True,)]:
             return
         threading.Event().wait(0.1)
-    raise AssertionError("the standby stays behind")
+    raise AssertionError("the standby did not catch up")
 
 
 def test_a_standby_is_preferred(pair: tuple[Postgres, Postgres], tmp_path: Path, target: Postgres) -> None:
     primary, standby = pair
-    caught_up(primary, standby)
+    wait_until_caught_up(primary, standby)
     store = local(tmp_path / "store")
     opened = make_backup(store, primary, servers=[primary.server(), standby.server()], prefer="standby")
     (database,) = opened.details.databases
@@ -78,16 +78,16 @@ def test_a_standby_is_preferred(pair: tuple[Postgres, Postgres], tmp_path: Path,
     standby.start()
 
 
-def test_what_replay_needs_ends_the_dump_on_the_standby_not_the_backup(
+def test_recovery_conflict_on_the_standby_falls_back_to_the_primary(
     pair: tuple[Postgres, Postgres], tmp_path: Path, monkeypatch: pytest.MonkeyPatch, target: Postgres
 ) -> None:
-    """VACUUM of dead rows on the primary conflicts with the snapshot; the primary is read then."""
+    """A VACUUM of dead rows on the primary conflicts with the standby's snapshot."""
     primary, standby = pair
-    caught_up(primary, standby)
+    wait_until_caught_up(primary, standby)
     original = dump_module._same_server
     roles: list[str] = []
 
-    async def slow(session: Any, *of_dump: Any) -> Any:
+    async def slow(session: Any, *dump_args: Any) -> Any:
         standby_here = await session.fetchval("SELECT pg_is_in_recovery()")
         roles.append("standby" if standby_here else "primary")
         if standby_here:
@@ -95,7 +95,7 @@ def test_what_replay_needs_ends_the_dump_on_the_standby_not_the_backup(
                 primary.sql, "DELETE FROM t WHERE i > 4000", "VACUUM t", "SELECT pg_switch_wal()", database="app"
             )
             await asyncio.sleep(1)
-        return await original(session, *of_dump)
+        return await original(session, *dump_args)
 
     monkeypatch.setattr(dump_module, "_same_server", slow)
     store = local(tmp_path / "store")
@@ -105,10 +105,10 @@ def test_what_replay_needs_ends_the_dump_on_the_standby_not_the_backup(
     assert do_restore(store, target).rows == 4001
 
 
-def test_a_database_that_is_dropped_meanwhile_does_not_cost_the_others(
+def test_database_dropped_during_the_backup_is_skipped(
     pair: tuple[Postgres, Postgres], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Where tenants come and go there would never be a backup."""
+    """Otherwise a server that often creates and drops tenant databases would never get a backup."""
     primary, _ = pair
     primary.sql("CREATE DATABASE passing")
     original = dump_module.dump_database
@@ -129,20 +129,20 @@ def test_a_database_that_is_dropped_meanwhile_does_not_cost_the_others(
         )
 
 
-def test_promoted_in_the_middle(
+def test_promotion_during_the_dump_fails_the_backup(
     pair: tuple[Postgres, Postgres], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Never passed over in silence: it fails, and is taken again from what is primary now."""
+    """The promotion is never ignored. The next attempt reads from the new primary."""
     primary, standby = pair
-    caught_up(primary, standby)
+    wait_until_caught_up(primary, standby)
     original = dump_module._same_server
     promoted: list[bool] = []
 
-    async def promote(session: Any, *of_dump: Any) -> Any:
+    async def promote(session: Any, *dump_args: Any) -> Any:
         if not promoted:
             promoted.append(True)
             await asyncio.to_thread(standby.sql, "SELECT pg_promote()")
-        return await original(session, *of_dump)
+        return await original(session, *dump_args)
 
     monkeypatch.setattr(dump_module, "_same_server", promote)
     store = local(tmp_path / "store")
@@ -154,8 +154,8 @@ def test_promoted_in_the_middle(
     assert opened.body.origin.timeline == 2
 
 
-def test_a_backup_under_load_is_one_moment(source: Postgres, target: Postgres, tmp_path: Path) -> None:
-    """Clients move money, truncate, add tables and take from sequences; the copy is a state that was there."""
+def test_backup_under_load_is_consistent(source: Postgres, target: Postgres, tmp_path: Path) -> None:
+    """Clients transfer money, truncate a table and advance a sequence. The copy must be a state that existed."""
     source.sql("CREATE DATABASE busy")
     source.sql(
         "CREATE TABLE account AS SELECT i AS id, 100 AS money FROM generate_series(1, 1000) i",
@@ -203,7 +203,7 @@ def test_a_backup_under_load_is_one_moment(source: Postgres, target: Postgres, t
         source.sql("DROP DATABASE busy WITH (FORCE)")
 
 
-def test_a_role_that_may_not_read_all_is_told_what_it_lacks(source: Postgres, tmp_path: Path) -> None:
+def test_permission_error_names_the_missing_privilege(source: Postgres, tmp_path: Path) -> None:
     store = local(tmp_path / "store")
     source.sql("CREATE DATABASE closed", "ALTER ROLE matriarch_backup NOBYPASSRLS")
     source.sql(
@@ -224,8 +224,8 @@ def test_a_role_that_may_not_read_all_is_told_what_it_lacks(source: Postgres, tm
     assert error.value.reason == "BadSpec"
 
 
-def test_rows_that_are_left_to_extensions_are_said(target: Postgres, tmp_path: Path) -> None:
-    """As the queues of pgmq and the jobs of pg_cron."""
+def test_omitted_extension_tables_get_a_warning(target: Postgres, tmp_path: Path) -> None:
+    """Examples are the queues of pgmq and the jobs of pg_cron."""
     target.sql("CREATE DATABASE app")
     made = (
         "CREATE EXTENSION pg_stat_statements",
@@ -248,27 +248,29 @@ def test_rows_that_are_left_to_extensions_are_said(target: Postgres, tmp_path: P
     assert own.startswith("Tables in app that belong to extensions are not in the backup: public.queue. ")
 
 
-def test_what_only_a_superuser_can_dump_is_said(source: Postgres, tmp_path: Path) -> None:
+def test_objects_that_only_a_superuser_can_dump_get_a_warning(source: Postgres, tmp_path: Path) -> None:
     source.sql("CREATE DATABASE linked")
     source.sql(
         "CREATE FOREIGN DATA WRAPPER w",
         "CREATE SERVER s FOREIGN DATA WRAPPER w",
         "CREATE USER MAPPING FOR app SERVER s OPTIONS (password 'x')",
-        "CREATE USER MAPPING FOR public SERVER s",  # has none
+        "CREATE USER MAPPING FOR public SERVER s",  # has no options
         "CREATE SUBSCRIPTION u CONNECTION 'host=x' PUBLICATION p WITH (connect = false, slot_name = NONE)",
         database="linked",
     )
     task = {"databases": ("linked", "app")}
     try:
-        said = make_backup(local(tmp_path / "store"), source, task=task).body.warnings
-        whole = make_backup(local(tmp_path / "store"), source, servers=[source.server()], task=task).body.warnings
+        warnings = make_backup(local(tmp_path / "store"), source, task=task).body.warnings
+        superuser_warnings = make_backup(
+            local(tmp_path / "store"), source, servers=[source.server()], task=task
+        ).body.warnings
     finally:
         source.sql("DROP SUBSCRIPTION u", database="linked")
         source.sql("DROP DATABASE linked WITH (FORCE)")
-    assert len(said) == 1
-    assert "The backup of linked omits its subscriptions (1) and the options" in said[0]
-    assert "user mappings (1)" in said[0]
-    assert whole == ()
+    assert len(warnings) == 1
+    assert "The backup of linked omits its subscriptions (1) and the options" in warnings[0]
+    assert "user mappings (1)" in warnings[0]
+    assert superuser_warnings == ()
 
 
 @pytest.mark.parametrize(
@@ -279,11 +281,13 @@ def test_what_only_a_superuser_can_dump_is_said(source: Postgres, tmp_path: Path
     ],
     ids=["view", "foreign table"],
 )
-def test_what_takes_a_sequences_place_runs_nothing(
+def test_relation_swapped_in_for_a_sequence_runs_no_code(
     target: Postgres, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, instead: str, refused: str
 ) -> None:
-    """A view's functions would run as the backup's role, which reads everything; a foreign table would connect as it,
-    and a superuser needs no password to come back to this server."""
+    """A view's functions would run as the backup role, which can read everything.
+
+    A foreign table would connect as that role, and a superuser needs no password to connect back to this server.
+    """
     fill_roles = "CREATE ROLE matriarch_backup LOGIN BYPASSRLS IN ROLE pg_read_all_data", "CREATE ROLE app LOGIN"
     target.sql(*fill_roles, "CREATE DATABASE swapped OWNER app")
     wrapper = "CREATE FOREIGN DATA WRAPPER w", "GRANT USAGE ON FOREIGN DATA WRAPPER w TO app"
@@ -311,8 +315,8 @@ def test_what_takes_a_sequences_place_runs_nothing(
     assert refused in str(error.value)
 
 
-def test_a_cast_of_somebodys_own_runs_nothing(target: Postgres, tmp_path: Path) -> None:
-    """Whoever makes a type may say how it becomes text, and by `::text` that would run as whoever backs up."""
+def test_user_defined_cast_is_not_executed(target: Postgres, tmp_path: Path) -> None:
+    """The owner of a type can define its cast to text, which `::text` would run as the backup role."""
     fill_roles = "CREATE ROLE matriarch_backup LOGIN BYPASSRLS IN ROLE pg_read_all_data", "CREATE ROLE app LOGIN"
     target.sql(*fill_roles, "CREATE DATABASE casting OWNER app")
     target.sql(
@@ -327,12 +331,12 @@ def test_a_cast_of_somebodys_own_runs_nothing(target: Postgres, tmp_path: Path) 
         user="app",
     )
     opened = make_backup(local(tmp_path / "store"), target, task={"databases": ("casting",)})
-    (said,) = (w for w in opened.body.warnings if "regclass" in w)
-    assert said.endswith("does not compare them: a.t.gone.")
+    (warning,) = (w for w in opened.body.warnings if "regclass" in w)
+    assert warning.endswith("does not compare them: a.t.gone.")
 
 
-def test_a_role_that_an_owner_sets_for_his_database_is_not_the_backups(target: Postgres, tmp_path: Path) -> None:
-    """The backup may take it, and would have no right to see through row security."""
+def test_backup_ignores_the_role_setting_of_a_database(target: Postgres, tmp_path: Path) -> None:
+    """The backup role is allowed to switch to that role, which cannot bypass row security."""
     fill_roles = "CREATE ROLE matriarch_backup LOGIN BYPASSRLS IN ROLE pg_read_all_data", "CREATE ROLE app LOGIN"
     target.sql(*fill_roles, "CREATE DATABASE owned OWNER app")
     target.sql(
@@ -349,7 +353,7 @@ def test_a_role_that_an_owner_sets_for_his_database_is_not_the_backups(target: P
 
 
 @pytest.mark.parametrize("sign", ["\n", "\r"])
-def test_a_name_that_would_command_psql_is_refused(target: Postgres, tmp_path: Path, sign: str) -> None:
+def test_name_that_would_inject_a_psql_command_is_refused(target: Postgres, tmp_path: Path, sign: str) -> None:
     target.sql(f'CREATE DATABASE "a{sign}\\! true"', "CREATE DATABASE b")
     with pytest.raises(Refused, match="has a line break") as error:
         make_backup(local(tmp_path / "store"), target, servers=[target.server()])
@@ -357,9 +361,7 @@ def test_a_name_that_would_command_psql_is_refused(target: Postgres, tmp_path: P
     make_backup(local(tmp_path / "store"), target, servers=[target.server()], task={"databases": ("b",)})
 
 
-def test_a_table_that_somebody_holds_is_not_waited_for_for_ever(
-    source: Postgres, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_wait_for_a_locked_table_times_out(source: Postgres, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     from matriarch.sql import server as server_module
 
     monkeypatch.setitem(server_module._SESSION, "lock_timeout", "500")

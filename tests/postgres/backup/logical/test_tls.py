@@ -1,4 +1,4 @@
-"""As in a cluster: the agent's roles and rules, client certificates, checked names, a pinned address."""
+"""Logical backups with a cluster's roles, pg_hba rules, client certificates, host name checks and pinned addresses."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ from tests.postgres.pgbox import Box, Member
 
 @pytest.fixture
 def names(monkeypatch: pytest.MonkeyPatch) -> dict[str, str]:
-    """Names as the cluster's DNS would know them: name → address."""
+    """Simulate the cluster's DNS with a mapping from name to address."""
     known: dict[str, str] = {}
     resolve: Callable[..., Any] = socket.getaddrinfo
 
@@ -45,20 +45,20 @@ def server(box: Box, member: Member, role: str, folder: Path, names: dict[str, s
 
 
 @pytest.mark.parametrize("apart", [True, False], ids=["by our sessions", "by pg_dump"])
-async def test_a_store_that_is_away_for_longer_than_the_server_waits_for_a_reader(
+async def test_backup_survives_a_store_stall_longer_than_tcp_user_timeout(
     box: Box, tools: Path, tmp_path: Path, names: dict[str, str], monkeypatch: pytest.MonkeyPatch, *, apart: bool
 ) -> None:
-    """Nobody reads the server's rows meanwhile, and a server ends a connection that takes nothing for so long."""
+    """The backup reads no rows during the stall, and a server normally closes a connection that is blocked so long."""
     monkeypatch.setattr(large_tables, "LEAST", 0 if apart else 1 << 60)
     one = await box.primary(parameters={"tcp_user_timeout": "1s"})
     await one.sql("CREATE TABLE t AS SELECT i, repeat('x', 900) AS filler FROM generate_series(1, 60000) i")
     write = Packer.write
-    away = [5.0]
+    pauses = [5.0]
 
     def slow(packer: Packer, text: bytes | memoryview) -> None:
         write(packer, text)
-        if packer.text_size > 1 << 20 and away:
-            time.sleep(away.pop())
+        if packer.text_size > 1 << 20 and pauses:
+            time.sleep(pauses.pop())
 
     monkeypatch.setattr(Packer, "write", slow)
     reader = server(box, one, "matriarch_backup", tmp_path / "backup-tls", names)
@@ -67,10 +67,10 @@ async def test_a_store_that_is_away_for_longer_than_the_server_waits_for_a_reade
     )
     opened, _ = await engine.backup(request)
     assert opened.body.rows == 60000
-    assert not away
+    assert not pauses
 
 
-@pytest.mark.usefixtures("every_table_apart")
+@pytest.mark.usefixtures("all_tables_large")
 async def test_a_cluster_is_backed_up_and_restored_by_certificates(
     box: Box, tools: Path, tmp_path: Path, names: dict[str, str]
 ) -> None:
@@ -110,14 +110,14 @@ async def test_a_cluster_is_backed_up_and_restored_by_certificates(
     replaced, _ = await engine.backup(replace(request, servers=readers[1:], prefer="any"))
     assert replaced.body.rows == 1001
 
-    # A replica is no target.
+    # A replica cannot be the target of a restore.
     reader = server(box, two, "postgres", tmp_path / "restore-tls", names)
     with pytest.raises(Refused) as refused:
         await restore.restore(replace(again, servers=[reader], task=replace(task, restore_id="s")))
     assert refused.value.reason == "TargetIsReplica"
 
 
-async def test_a_server_that_is_another_one_gets_nothing(
+async def test_connection_requires_matching_server_and_client_certificates(
     box: Box, tools: Path, tmp_path: Path, names: dict[str, str]
 ) -> None:
     one = await box.primary()
@@ -133,7 +133,7 @@ async def test_a_server_that_is_another_one_gets_nothing(
     names[one.instance] = "127.0.0.99"
     with pytest.raises(Unavailable):
         await good.connect()
-    pinned = await good.at(one.address).connect()  # by its address, and by its name's certificate
+    pinned = await good.at(one.address).connect()  # connects by address, and verifies the name
     assert await pinned.fetchval("SHOW cluster_name") == one.instance
     await pinned.close()
     assert "not trusted" in str(await refusal(Server({**good.at(one.address).settings, "host": "orders-9"}, pin=True)))
@@ -142,6 +142,6 @@ async def test_a_server_that_is_another_one_gets_nothing(
     other_name = Server({**good.settings, "host": "orders-9"}, pin=True)
     assert "not trusted" in str(await refusal(other_name))
     box.ca.issue("somebody", tmp_path / "else")
-    stranger = {"sslcert": f"{tmp_path}/else/tls.crt", "sslkey": f"{tmp_path}/else/tls.key"}
-    assert isinstance(await refusal(Server({**good.settings, **stranger})), Refused)
+    other_certificate = {"sslcert": f"{tmp_path}/else/tls.crt", "sslkey": f"{tmp_path}/else/tls.key"}
+    assert isinstance(await refusal(Server({**good.settings, **other_certificate})), Refused)
     assert isinstance(await refusal(Server({**good.settings, "port": "1"})), Unavailable)

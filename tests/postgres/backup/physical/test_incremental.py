@@ -1,4 +1,4 @@
-"""Incremental physical backups of a real server: chains restored and compared, what ends in a full one, refusals."""
+"""Incremental physical backups of a real server: restored chains, fallbacks to a full backup, and refusals."""
 
 from __future__ import annotations
 
@@ -30,13 +30,13 @@ from matriarch.repository.manifest import OpenedManifest
 from matriarch.repository.spec import LocalStore, Retention, StoreSpec
 from matriarch.repository.stores.base import Store
 from tests.postgres.backup.bed import CLUSTER, KEY, Postgres, keys_in, local, s3
-from tests.postgres.backup.incrbed import Workload, checksums_are_right, content, incremental, summarizing
+from tests.postgres.backup.incrbed import Workload, assert_checksums_valid, content, incremental, summarizing
 from tests.postgres.backup.physbed import amcheck, load, physical_restore, started
 
 
 @pytest.fixture(scope="module")
 def server(tools: Path, short_folder: Path) -> Iterator[Postgres]:
-    """With WAL summaries."""
+    """A server with WAL summaries enabled."""
     made = Postgres(short_folder / "incr")
     try:
         made.create()
@@ -54,34 +54,34 @@ def folder(short_folder: Path) -> Iterator[Path]:
     shutil.rmtree(made, ignore_errors=True)
 
 
-def of(opened: OpenedManifest) -> int:
-    """Bytes in the packs."""
+def pack_bytes(opened: OpenedManifest) -> int:
+    """Return the size of the data in the backup's packs."""
     return opened.body.size
 
 
 @pytest.mark.parametrize("seed", [1, 2, 3])
-def test_a_random_history_comes_back_from_its_chain(server: Postgres, folder: Path, tmp_path: Path, seed: int) -> None:
+def test_random_workload_is_restored_from_its_chain(server: Postgres, folder: Path, tmp_path: Path, seed: int) -> None:
     store = local(tmp_path / "store")
     work = Workload(server, seed)
     work.steps(25)
     full, _ = incremental(store, server)
-    then = []
+    snapshots = []
     for number in range(1, 4):
         work.steps(12)
-        opened, own = incremental(store, server)
-        assert (own.type, own.because, own.increments) == ("incremental", None, number)
-        assert of(opened) < of(full)
-        then.append((opened, content(server)))
-    for number, (opened, told) in enumerate(then):
-        here = folder / str(number)
-        physical_restore(store, here / "data", backup=opened.body.id)
-        restored = started(here)
+        opened, info = incremental(store, server)
+        assert (info.type, info.because, info.increments) == ("incremental", None, number)
+        assert pack_bytes(opened) < pack_bytes(full)
+        snapshots.append((opened, content(server)))
+    for number, (opened, expected) in enumerate(snapshots):
+        destination = folder / str(number)
+        physical_restore(store, destination / "data", backup=opened.body.id)
+        restored = started(destination)
         try:
-            assert content(restored) == told
+            assert content(restored) == expected
             amcheck(restored)
         finally:
             restored.stop()
-        checksums_are_right(here / "data")
+        assert_checksums_valid(destination / "data")
     for name in work.databases:
         server.sql(f"DROP DATABASE {name}")
     for table in work.tables:
@@ -89,23 +89,26 @@ def test_a_random_history_comes_back_from_its_chain(server: Postgres, folder: Pa
 
 
 @pytest.mark.core
-def test_under_load_into_s3(server: Postgres, s3server: S3Server, folder: Path, tmp_path: Path) -> None:
+def test_chain_taken_under_load_restores_from_s3(
+    server: Postgres, s3server: S3Server, folder: Path, tmp_path: Path
+) -> None:
     store = s3(s3server, "backups", tmp_path / "c", prefix=f"incremental-{tmp_path.name}")
     server.sql("CREATE TABLE quiet AS SELECT g AS id, repeat(md5(g::text), 8) FROM generate_series(1, 60000) g")
     try:
         with load(server) as done:
-            full, own = incremental(store, server)
-            assert (own.type, own.because) == ("full", "There is no physical backup in the store to build on.")
+            full, info = incremental(store, server)
+            assert (info.type, info.because) == ("full", "There is no physical backup in the store to build on.")
             while len(done) < 200:
                 time.sleep(0.05)
             first, _ = incremental(store, server)
             before = len(done)
-            second, own = incremental(store, server)
-        assert (own.parent, own.full, own.increments) == (first.body.id, full.body.id, 2)
+            second, info = incremental(store, server)
+        assert (info.parent, info.full, info.increments) == (first.body.id, full.body.id, 2)
         assert second.body.physical is not None
         assert second.body.physical.pages == "passed"
-        # Without the quiet table and the catalogues. Not against the full one: the load's table has grown since.
-        assert of(second) < own.whole_size - (30 << 20)
+        # The increment omits the quiet table and the catalogs. The full backup is no baseline, because the table under
+        # load has grown since.
+        assert pack_bytes(second) < info.whole_size - (30 << 20)
         assert keys_in(store, "running") == []
         below = unpacking.verify(store, second, ProgressTracker(), StopFlag(), keys=(KEY,))
         assert below == (first.body.name, full.body.name)
@@ -121,13 +124,13 @@ def test_under_load_into_s3(server: Postgres, s3server: S3Server, folder: Path, 
             amcheck(restored)
         finally:
             restored.stop()
-        checksums_are_right(folder / "data")
+        assert_checksums_valid(folder / "data")
     finally:
         server.sql("DROP TABLE IF EXISTS quiet, ledger")
 
 
-def test_what_wal_says_only_by_its_limits(server: Postgres, folder: Path, tmp_path: Path) -> None:
-    """A database that was dropped and copied as files under its old number, and one whose table shrank and grew."""
+def test_changes_recorded_only_as_limit_blocks_are_restored(server: Postgres, folder: Path, tmp_path: Path) -> None:
+    """A database is dropped and recreated by file copy with its old OID, and a table shrinks and grows again."""
     store = local(tmp_path / "store")
     wide = "SELECT g AS id, repeat(md5((g * {0})::text), 20) AS t FROM generate_series(1, 4000) g"
     server.sql("CREATE DATABASE one")
@@ -149,19 +152,19 @@ def test_what_wal_says_only_by_its_limits(server: Postgres, folder: Path, tmp_pa
             "INSERT INTO waves SELECT g, 'again' FROM generate_series(5000, 9000) g",
             "DELETE FROM waves WHERE id > 8000",
         )  # fmt: skip
-        _, own = incremental(store, server)
-        assert own.type == "incremental"
-        told = content(server)
+        _, info = incremental(store, server)
+        assert info.type == "incremental"
+        expected = content(server)
         count = ["SET enable_seqscan = off", "SELECT count(id), sum(id) FROM waves"]
         physical_restore(store, folder / "data")
         restored = started(folder)
         try:
-            assert content(restored) == told
+            assert content(restored) == expected
             assert restored.sql(*count) == server.sql(*count)
             amcheck(restored)
         finally:
             restored.stop()
-        checksums_are_right(folder / "data")
+        assert_checksums_valid(folder / "data")
     finally:
         server.sql(*(f"DROP DATABASE IF EXISTS {name}" for name in ("three", "two", "one")), "DROP TABLE waves")
 
@@ -207,11 +210,11 @@ def test_a_chain_with_a_broken_link_is_refused_before_anything_is_changed(
     assert not (tmp_path / "new").exists()
     with pytest.raises((Corrupt, Refused), match=made[link].body.id):
         unpacking.verify(store, made[2], ProgressTracker(), StopFlag(), keys=(KEY,))
-    found = looked_at(tmp_path / "store", tmp_path / "keys", made[2])
+    found = run_verify_job(tmp_path / "store", tmp_path / "keys", made[2])
     assert not found.ok
     assert made[link].body.id in found.message
     known = catalog.read_catalog(store)
-    if damage != "map altered":  # which shows only when it is read
+    if damage != "map altered":  # that is detected only when the map is read
         assert made[2].body.id in {b.id for b in inspect_backups(store, known, [KEY]) if b.defects}
         good = {f.id: f.good for f in expire.gather_facts(store, known, [KEY], Retention())}
         assert not good[made[2].body.id]
@@ -222,8 +225,8 @@ def test_a_chain_with_a_broken_link_is_refused_before_anything_is_changed(
     assert plan.delete == () or made[0].body.id not in plan.delete
 
 
-def looked_at(store: Path, keys: Path, backup: OpenedManifest) -> Result:
-    """What the Job of a restore finds before anything is changed."""
+def run_verify_job(store: Path, keys: Path, backup: OpenedManifest) -> Result:
+    """Run the verification Job that precedes a restore."""
     keys.mkdir()
     (keys / "k").write_bytes(KEY.secret)
     task = VerifyTask(backup=backup.body.file, method="physical", moment=RecoveryTarget())
@@ -232,16 +235,16 @@ def looked_at(store: Path, keys: Path, backup: OpenedManifest) -> Result:
     return asyncio.run(Job(spec, str(keys)).run())
 
 
-def test_a_restore_of_an_increment_asks_for_the_room_of_the_whole(
+def test_restore_of_an_increment_needs_space_for_the_whole_database(
     chain: tuple[Store, list[OpenedManifest]], tmp_path: Path
 ) -> None:
     _, made = chain
-    found = looked_at(tmp_path / "store", tmp_path / "keys", made[2])
+    found = run_verify_job(tmp_path / "store", tmp_path / "keys", made[2])
     assert found.backup is not None, found.message
     assert found.backup.size == made[2].body.restored_size > 2 * made[2].body.size
 
 
-def test_a_byte_that_turned_in_a_parent_empties_the_directory_again(
+def test_corrupt_parent_pack_fails_the_restore_and_leaves_no_directory(
     chain: tuple[Store, list[OpenedManifest]], tmp_path: Path
 ) -> None:
     store, made = chain
@@ -257,10 +260,8 @@ def test_a_byte_that_turned_in_a_parent_empties_the_directory_again(
         unpacking.verify(store, made[2], ProgressTracker(), StopFlag(), keys=(KEY,))
 
 
-def test_another_backup_can_not_take_the_parents_place(
-    chain: tuple[Store, list[OpenedManifest]], tmp_path: Path
-) -> None:
-    """A manifest of the parent's name, whole and signed with the same key."""
+def test_replaced_parent_manifest_is_refused(chain: tuple[Store, list[OpenedManifest]], tmp_path: Path) -> None:
+    """The replacement has the parent's name, is intact, and is signed with the same key."""
     from matriarch.repository.manifest import write
 
     store, made = chain
@@ -282,7 +283,7 @@ def test_a_parent_is_not_deleted_before_its_increments(chain: tuple[Store, list[
         lineage.delete(store, made[1].manifest)
     assert keys_in(store, "tombstones") == []
     assert expire.retain(store, [KEY], Retention(count=1), None).deleted == ()  # the newest one needs all of them
-    # While an increment is made its marker protects what it is made on, from the first moment.
+    # The marker of a running incremental backup protects its parent from the start.
     store.put(catalog.marker_key("running1"), f'{{"attempt":"x","parent":"{ids[2]}"}}'.encode())
     with pytest.raises(Refused, match="running1"):
         lineage.delete(store, made[2].manifest)
@@ -291,62 +292,62 @@ def test_a_parent_is_not_deleted_before_its_increments(chain: tuple[Store, list[
     assert keys_in(store, "physical", "manifests") == []
 
 
-def test_a_parent_that_is_going_is_not_built_on(
+def test_backup_being_deleted_is_not_used_as_a_parent(
     chain: tuple[Store, list[OpenedManifest]], server: Postgres, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Whoever deletes has written the tombstone: at the look before the choice, after it, and at the very end."""
+    """The tombstone appears before the parent is chosen, just after that, or at the end of the backup."""
     from matriarch.backup.postgresql.basebackup import backup as engine
     from matriarch.common.errors import Unavailable
 
     store, made = chain
     tombstone = catalog.tombstone_key(made[2].manifest)
     store.put(tombstone, made[2].manifest.raw)
-    _, own = incremental(store, server)
-    assert own.parent == made[1].body.id  # an older one that is not going
+    _, info = incremental(store, server)
+    assert info.parent == made[1].body.id  # an older backup without a tombstone
     store.delete(tombstone)
     newest = catalog.read_catalog(store).manifests[0]
 
-    def going(then: object) -> object:
-        def late(*how: object, **more: object) -> object:
+    def with_tombstone(original: object) -> object:
+        def late(*args: object, **more: object) -> object:
             store.put(catalog.tombstone_key(newest), catalog.load_full_manifest(store, newest).raw)
-            return then(*how, **more)  # type: ignore[operator]  # the engine's own
+            return original(*args, **more)  # type: ignore[operator]  # the engine's own
 
         return late
 
     with monkeypatch.context() as patch:
         patch.setattr(engine, "_sealing", engine._sealing)
-        patch.setattr(engine.Marker, "__aenter__", going(engine.Marker.__aenter__))
-        _, own = incremental(store, server)
-    assert (own.type, own.because) == ("full", f"{newest.body.id} is being deleted.")
+        patch.setattr(engine.Marker, "__aenter__", with_tombstone(engine.Marker.__aenter__))
+        _, info = incremental(store, server)
+    assert (info.type, info.because) == ("full", f"{newest.body.id} is being deleted.")
     store.delete(catalog.tombstone_key(newest))
     newest = catalog.read_catalog(store).manifests[0]
     known = len(catalog.read_catalog(store).manifests)
     with monkeypatch.context() as patch:
-        patch.setattr(engine, "complete", going(engine.complete))
+        patch.setattr(engine, "complete", with_tombstone(engine.complete))
         with pytest.raises(Unavailable):
             incremental(store, server)
     assert len(catalog.read_catalog(store).manifests) == known
 
 
-def test_what_ends_in_a_full_backup(
+def test_unusable_parent_falls_back_to_a_full_backup_or_an_older_parent(
     server: Postgres, chain: tuple[Store, list[OpenedManifest]], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     store, made = chain
     other = Kek.of(b"o" * 32)
-    _, own = incremental(store, server, key=other)
-    assert own.type == "full"
-    assert "no key here opens it" in (own.because or "")
-    _, own = incremental(store, server, key=None)
-    assert own.type == "full"
+    _, info = incremental(store, server, key=other)
+    assert info.type == "full"
+    assert "no key here opens it" in (info.because or "")
+    _, info = incremental(store, server, key=None)
+    assert info.type == "full"
     lineage.delete(store, catalog.read_catalog(store).manifests[0])
     lineage.delete(store, catalog.read_catalog(store).manifests[0])
-    _, own = incremental(store, server, max_increments=2)
-    assert (own.type, own.parent) == ("full", None)
-    assert "which is the most" in (own.because or "")
+    _, info = incremental(store, server, max_increments=2)
+    assert (info.type, info.parent) == ("full", None)
+    assert "which is the most" in (info.because or "")
     lineage.delete(store, catalog.read_catalog(store).manifests[0])
     pack_of(Path(store.address).parent, made[2]).unlink()
-    opened, own = incremental(store, server)
-    assert own.parent == made[1].body.id  # past the damaged one
+    opened, info = incremental(store, server)
+    assert info.parent == made[1].body.id  # skips the damaged backup
     assert opened.body.physical is not None
 
 
@@ -355,8 +356,8 @@ def test_missing_and_damaged_summaries_end_in_a_full_backup(server: Postgres, tm
     incremental(store, server)
     folder = server.folder / "data" / wal_summaries.FOLDER
     server.sql("CREATE TABLE more AS SELECT generate_series(1, 1000)", "CHECKPOINT", "DROP TABLE more", "CHECKPOINT")
-    opened, own = incremental(store, server)
-    assert own.type == "incremental"
+    opened, info = incremental(store, server)
+    assert info.type == "incremental"
     assert opened.body.physical is not None
     start = opened.body.physical.start_lsn
     server.sql("CREATE TABLE more AS SELECT generate_series(1, 1000)")
@@ -370,22 +371,22 @@ def test_missing_and_damaged_summaries_end_in_a_full_backup(server: Postgres, tm
         lineage.delete(store, newer)
     content = first.read_bytes()
     first.write_bytes(content[:40] + bytes([content[40] ^ 1]) + content[41:])
-    _, own = incremental(store, server)
-    assert own.type == "full"
-    assert "damaged" in (own.because or "")
+    _, info = incremental(store, server)
+    assert info.type == "full"
+    assert "damaged" in (info.because or "")
     lineage.delete(store, catalog.read_catalog(store).manifests[0])
     first.unlink()
-    _, own = incremental(store, server)
-    assert own.type == "full"
-    assert "No WAL summary covers" in (own.because or "")
+    _, info = incremental(store, server)
+    assert info.type == "full"
+    assert "No WAL summary covers" in (info.because or "")
     server.sql("CHECKPOINT")
     summarizing(server, on=False)
     try:
         for path in folder.glob("*.summary"):
             path.unlink()
-        _, own = incremental(store, server)
-        assert (own.type, own.parent) == ("full", None)
-        assert "summarize_wal is off" in (own.because or "")
+        _, info = incremental(store, server)
+        assert (info.type, info.parent) == ("full", None)
+        assert "summarize_wal is off" in (info.because or "")
     finally:
         summarizing(server)
     server.sql("CHECKPOINT")

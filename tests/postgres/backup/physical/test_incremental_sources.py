@@ -1,4 +1,4 @@
-"""Where increments are read: standbys, heirs and those left behind; kills; the Job and the command line."""
+"""Incremental backups from standbys and from diverged servers, after kills, with the Job's role and with the CLI."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ from matriarch.repository.spec import Retention
 from matriarch.sql.server import Server
 from tests.postgres.backup.bed import KEY, ROLES, Postgres, local
 from tests.postgres.backup.commands import matriarch
-from tests.postgres.backup.incrbed import checksums_are_right, content, incremental, summarizing
+from tests.postgres.backup.incrbed import assert_checksums_valid, content, incremental, summarizing
 from tests.postgres.backup.physbed import amcheck, physical_restore, started
 from tests.postgres.backup.timing import wait_for
 
@@ -39,8 +39,8 @@ def primary(tools: Path, short_folder: Path) -> Iterator[Postgres]:
         made.stop()
 
 
-def same_as(server: Postgres, store: object, folder: Path) -> None:
-    """The newest backup restored has what the server has."""
+def assert_restore_matches(server: Postgres, store: object, folder: Path) -> None:
+    """Restore the newest backup, and assert that it has the server's content."""
     physical_restore(store, folder / "data")  # type: ignore[arg-type]  # a store
     restored = started(folder)
     try:
@@ -48,10 +48,10 @@ def same_as(server: Postgres, store: object, folder: Path) -> None:
         amcheck(restored)
     finally:
         restored.stop()
-    checksums_are_right(folder / "data")
+    assert_checksums_valid(folder / "data")
 
 
-def test_a_chain_goes_over_standbys_and_a_promotion(primary: Postgres, short_folder: Path, tmp_path: Path) -> None:
+def test_chain_continues_across_standbys_and_a_promotion(primary: Postgres, short_folder: Path, tmp_path: Path) -> None:
     store = local(tmp_path / "store")
     place = short_folder / f"s{time.monotonic_ns() % 10**9}"
     standby = primary.clone(place / "a")
@@ -60,41 +60,41 @@ def test_a_chain_goes_over_standbys_and_a_promotion(primary: Postgres, short_fol
         incremental(store, primary)
         primary.sql("UPDATE t SET md5 = 'one' WHERE id % 100 = 1", "CHECKPOINT")
         wait_for(standby, primary)
-        opened, own = incremental(store, standby)
-        assert (opened.body.origin.source, own.type, own.because) == ("standby", "incremental", None)
+        opened, lineage = incremental(store, standby)
+        assert (opened.body.origin.source, lineage.type, lineage.because) == ("standby", "incremental", None)
         # Nothing was written since: the standby's last checkpoint is the same, and lies before the parent's end.
-        idle, own = incremental(store, standby)
-        assert (own.type, own.increments) == ("incremental", 2)
+        idle, lineage = incremental(store, standby)
+        assert (lineage.type, lineage.increments) == ("incremental", 2)
         assert idle.body.physical is not None
         assert opened.body.physical is not None
         assert idle.body.physical.start_lsn == opened.body.physical.start_lsn
-        # One that has not replayed as far as the parent is not read as if it had.
+        # A standby cannot use a parent that it has not replayed up to.
         late.sql("SELECT pg_wal_replay_pause()")
         primary.sql("UPDATE t SET md5 = 'two' WHERE id % 100 = 2", "CHECKPOINT")
         wait_for(standby, primary)
         ahead, _ = incremental(store, standby)
-        _, own = incremental(store, late)
-        assert own.parent != ahead.body.id
+        _, lineage = incremental(store, late)
+        assert lineage.parent != ahead.body.id
         expire.delete(store, ["latest"], [KEY], allow_last_good=True)
-        # The heir goes on with the chain; who was left behind does not.
+        # The promoted standby continues the chain. The old primary cannot build on the new timeline.
         standby.sql("SELECT pg_promote(true, 60)", "CHECKPOINT")
         standby.sql("UPDATE t SET md5 = 'three' WHERE id % 100 = 3")
         primary.sql("UPDATE t SET md5 = 'lost' WHERE id % 100 = 4")
-        opened, own = incremental(store, standby)
+        opened, lineage = incremental(store, standby)
         assert opened.body.physical is not None
-        assert (opened.body.physical.timeline, own.type, own.increments) == (2, "incremental", 4)
-        same_as(standby, store, place / "r")
-        _, own = incremental(store, primary)
-        assert own.parent != opened.body.id
-        assert own.type == "incremental"  # on the last one from before the fork
-        same_as(primary, store, place / "q")
+        assert (opened.body.physical.timeline, lineage.type, lineage.increments) == (2, "incremental", 4)
+        assert_restore_matches(standby, store, place / "r")
+        _, lineage = incremental(store, primary)
+        assert lineage.parent != opened.body.id
+        assert lineage.type == "incremental"  # its parent is the last backup before the fork
+        assert_restore_matches(primary, store, place / "q")
     finally:
         standby.stop()
         late.stop()
 
 
-def test_a_server_that_was_set_back_is_backed_up_in_full(primary: Postgres, short_folder: Path, tmp_path: Path) -> None:
-    """By a snapshot of its volume: same system, same timeline, and other WAL at the same places."""
+def test_rolled_back_server_is_backed_up_in_full(primary: Postgres, short_folder: Path, tmp_path: Path) -> None:
+    """A restored volume snapshot has the same system and timeline, but writes different WAL at the same LSNs."""
     store = local(tmp_path / "store")
     data = primary.folder / "data"
     snapshot = tmp_path / "snapshot"
@@ -109,16 +109,16 @@ def test_a_server_that_was_set_back_is_backed_up_in_full(primary: Postgres, shor
     primary.start()
     for number in range(6):
         primary.sql(f"UPDATE t SET md5 = 'after {number}' WHERE id % 3 = 1", "CHECKPOINT")
-    _, own = incremental(store, primary)
-    assert (own.type, own.parent) == ("full", None)
-    assert "no checkpoint at" in str(own.because)
-    same_as(primary, store, short_folder / "back")
+    _, lineage = incremental(store, primary)
+    assert (lineage.type, lineage.parent) == ("full", None)
+    assert "no checkpoint at" in str(lineage.because)
+    assert_restore_matches(primary, store, short_folder / "back")
 
 
-def test_also_where_another_backup_began_at_the_same_place(
+def test_rollback_is_detected_when_another_backup_began_at_the_same_lsn(
     primary: Postgres, short_folder: Path, tmp_path: Path
 ) -> None:
-    """A backup begins with a new segment, so that one of each history has the same LSN."""
+    """A backup starts in a new segment, so backups of both histories can have the same start LSN."""
     store = local(tmp_path / "store")
     data = primary.folder / "data"
     snapshot = tmp_path / "snapshot"
@@ -138,19 +138,19 @@ def test_also_where_another_backup_began_at_the_same_place(
     assert other.body.physical is not None
     assert other.body.physical.start_lsn == lost.body.physical.start_lsn
     primary.sql("CREATE TABLE later AS SELECT 1 AS n")
-    _, own = incremental(store, primary)
-    same_as(primary, store, short_folder / f"x{time.monotonic_ns() % 10**9}")
-    assert own.type == "full"
-    assert "was rolled back" in str(own.because)
+    _, lineage = incremental(store, primary)
+    assert_restore_matches(primary, store, short_folder / f"x{time.monotonic_ns() % 10**9}")
+    assert lineage.type == "full"
+    assert "was rolled back" in str(lineage.because)
     primary.sql("CREATE TABLE last AS SELECT 1 AS n")
-    _, own = incremental(store, primary)
-    assert own.type == "incremental"
+    _, lineage = incremental(store, primary)
+    assert lineage.type == "incremental"
 
 
-def test_what_was_changed_at_wal_level_minimal_is_backed_up_in_full(
+def test_changes_at_wal_level_minimal_force_a_full_backup(
     primary: Postgres, short_folder: Path, tmp_path: Path
 ) -> None:
-    """What is loaded into a table that was emptied just before is in no WAL then, nor in a summary."""
+    """At that level, rows loaded into a table just after its truncation are in neither the WAL nor a summary."""
     store = local(tmp_path / "store")
     incremental(store, primary)
     usual = {"wal_level": "replica", "max_wal_senders": 10, "summarize_wal": "on"}
@@ -159,9 +159,9 @@ def test_what_was_changed_at_wal_level_minimal_is_backed_up_in_full(
         primary.stop()
         primary.start()
         primary.sql("DO $$ BEGIN TRUNCATE t; INSERT INTO t SELECT g, 'x' FROM generate_series(1, 90000) g; END $$")
-    _, own = incremental(store, primary)
-    assert (own.type, own.parent) == ("full", None)
-    same_as(primary, store, short_folder / "minimal")
+    _, lineage = incremental(store, primary)
+    assert (lineage.type, lineage.parent) == ("full", None)
+    assert_restore_matches(primary, store, short_folder / "minimal")
 
 
 _CHILD = """
@@ -175,34 +175,34 @@ asyncio.run(backup.backup(physical_request(local(Path(sys.argv[2])), source, max
 """
 
 
-def test_killed_at_random_moments(primary: Postgres, short_folder: Path, tmp_path: Path) -> None:
-    """SIGKILL: what has a manifest has its whole chain, and retention still takes nothing that is needed."""
+def test_random_kills_leave_chains_intact(primary: Postgres, short_folder: Path, tmp_path: Path) -> None:
+    """Every backup with a manifest has its whole chain, and retention deletes nothing that is needed."""
     store = local(tmp_path / "store")
-    dice = random.Random(11)
+    rng = random.Random(11)
     command = [sys.executable, "-c", _CHILD, str(primary.folder), str(tmp_path / "store")]
     environment = {**os.environ, "PYTHONPATH": "operator:."}
     began = time.monotonic()
     subprocess.run(command, env=environment, check=True)
-    whole = time.monotonic() - began
+    duration = time.monotonic() - began
     for n in range(6):
         primary.sql(f"UPDATE t SET md5 = 'n{n}' WHERE id % 10 = {n}")
         child = subprocess.Popen(command, env=environment)
-        timer = threading.Timer(dice.uniform(0.4, 1.1) * whole, lambda c=child: c.send_signal(signal.SIGKILL))  # type: ignore[misc]
+        timer = threading.Timer(rng.uniform(0.4, 1.1) * duration, lambda c=child: c.send_signal(signal.SIGKILL))  # type: ignore[misc]
         timer.start()
         child.wait()
         timer.cancel()
-    _, own = incremental(store, primary, max_increments=20)  # however many of the killed ones were done
-    assert own.type == "incremental"
+    _, lineage = incremental(store, primary, max_increments=20)  # enough even if all killed backups completed
+    assert lineage.type == "incremental"
     known = catalog.read_catalog(store)
     assert known.broken == ()
     good = expire.gather_facts(store, known, [KEY], Retention())
     assert all(f.good for f in good)
     assert expire.retain(store, [KEY], Retention(count=1), None).frozen is None
-    same_as(primary, store, short_folder / f"k{time.monotonic_ns() % 10**9}")
+    assert_restore_matches(primary, store, short_folder / f"k{time.monotonic_ns() % 10**9}")
 
 
-def test_the_role_of_the_jobs_may_do_it(primary: Postgres, tmp_path: Path) -> None:
-    """What a member's bootstrap grants is enough: no superuser."""
+def test_backup_role_can_take_incremental_backups(primary: Postgres, tmp_path: Path) -> None:
+    """The privileges that a member's bootstrap grants are enough. No superuser is needed."""
     primary.sql(*ROLES[:4], "ALTER ROLE matriarch_backup REPLICATION", "GRANT pg_checkpoint TO matriarch_backup")
     for function in _BACKUP_FUNCTIONS:
         primary.sql(f"GRANT EXECUTE ON FUNCTION pg_catalog.{function} TO matriarch_backup")
@@ -211,28 +211,38 @@ def test_the_role_of_the_jobs_may_do_it(primary: Postgres, tmp_path: Path) -> No
     role.server = lambda user="postgres": Server.from_url(primary.url(user="matriarch_backup"))  # type: ignore[method-assign]
     incremental(store, role)
     primary.sql("UPDATE t SET md5 = 'x' WHERE id = 1")
-    _, own = incremental(store, role)
-    assert (own.type, own.because) == ("incremental", None)
+    _, lineage = incremental(store, role)
+    assert (lineage.type, lineage.because) == ("incremental", None)
     assert primary.sql(
         "SELECT has_function_privilege('matriarch_backup', 'pg_get_wal_summarizer_state()', 'EXECUTE')"
     ) == [(True,)]
 
 
-def test_by_the_command_line(primary: Postgres, short_folder: Path, tmp_path: Path) -> None:
+def test_cli_creates_verifies_and_restores_incremental_backups(
+    primary: Postgres, short_folder: Path, tmp_path: Path
+) -> None:
     store = str(tmp_path / "store")
     (tmp_path / "store").mkdir()
-    here = ["--url", primary.url(), "--store", store]
-    assert "--method physical --incremental" in matriarch("backup", *here, "--incremental", code=2)
-    words = ["backup", *here, "--method", "physical", "--pgdata", str(primary.folder / "data"), "--incremental"]
-    full = matriarch(*words).strip()
+    connection_args = ["--url", primary.url(), "--store", store]
+    assert "--method physical --incremental" in matriarch("backup", *connection_args, "--incremental", code=2)
+    args = [
+        "backup",
+        *connection_args,
+        "--method",
+        "physical",
+        "--pgdata",
+        str(primary.folder / "data"),
+        "--incremental",
+    ]
+    full = matriarch(*args).strip()
     primary.sql("UPDATE t SET md5 = 'y' WHERE id = 1")
-    second = json.loads(matriarch(*words, "-o", "json"))
+    second = json.loads(matriarch(*args, "-o", "json"))
     assert second["physical"]["lineage"]["type"] == "incremental"
     listed = matriarch("backups", "--store", store)
     assert [line.split()[1] for line in listed.splitlines()[1:]] == ["incremental", "physical"]
     assert "is intact" in matriarch("verify", "--store", store, "--quick")
     assert "2 of 2 backups are intact" in matriarch("verify", "--store", store)
-    third = json.loads(matriarch(*words, "--max-increments", "1", "-o", "json"))
+    third = json.loads(matriarch(*args, "--max-increments", "1", "-o", "json"))
     assert "which is the most" in third["physical"]["lineage"]["because"]
     matriarch("restore", "--store", store, "--backup", second["id"], "--to-directory", str(tmp_path / "d" / "data"))
     for path in (tmp_path / "store" / "manifests").glob(f"*{full.rpartition('-')[2]}*"):

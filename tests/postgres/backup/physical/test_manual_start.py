@@ -1,4 +1,4 @@
-"""A backup of a cluster's instance, started by the command of the documentation: elsewhere, by another user."""
+"""The documented command starts a restored backup of a cluster's instance elsewhere, as another user."""
 
 from __future__ import annotations
 
@@ -23,8 +23,8 @@ from tests.postgres.backup.bed import CLUSTER, KEY, local
 from tests.postgres.backup.commands import decrypt, matriarch
 from tests.postgres.pgbox import _ENTER, POSTGRES_VERSION, Box
 
-SOMEBODY = 4321
-APART = {
+OTHER_UID = 4321
+STANDALONE_SETTINGS = {
     "shared_preload_libraries": "",
     "synchronous_standby_names": "",
     "archive_mode": "off",
@@ -37,28 +37,28 @@ APART = {
 
 
 @pytest.fixture
-def tools_of_somebody(pg_rootfs: Rootfs, tools: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """`postgres` as a user whom the image, and so the agent's rules, do not know."""
+def postgres_as_other_user(pg_rootfs: Rootfs, tools: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Run `postgres` as a user that neither the image nor the agent's rules know."""
     file = tmp_path / "bin" / "postgres"
     file.parent.mkdir()
     program = f"/usr/lib/postgresql/{POSTGRES_VERSION}/bin/postgres"
     enter = _ENTER.format(python=sys.executable, root=str(pg_rootfs.path), program=program)
-    file.write_text(enter.replace('f"999 ', f'f"{SOMEBODY} '))
+    file.write_text(enter.replace('f"999 ', f'f"{OTHER_UID} '))
     file.chmod(file.stat().st_mode | stat.S_IXUSR)
     monkeypatch.setenv("PATH", str(file.parent), prepend=":")
 
 
-async def backed_up(box: Box, folder: Path) -> None:
-    """With all that the agent gives a primary; what it names outside of its data is gone afterwards."""
+async def back_up_member(box: Box, folder: Path) -> None:
+    """Back up a primary with all of the agent's settings, then delete the outside files that they refer to."""
     member = await box.primary(preload=(SYNC_WAIT, DOOR, "pg_stat_statements"), archive="on")
     await member.sql("CREATE TABLE orders AS SELECT generate_series(1, 1000) AS id")
     await member.server.quorum.set_standby_names(UNSATISFIABLE)
     await member.server.lifecycle.configure(
         replace(member.settings, standby_names=UNSATISFIABLE, read_only=True, delay=3600)
     )
-    where = f"postgresql://postgres@/postgres?host={member.paths.socket_dir}&port={box.port}"
+    url = f"postgresql://postgres@/postgres?host={member.paths.socket_dir}&port={box.port}"
     request = PhysicalBackupRequest(
-        store=local(folder), server=Server.from_url(where), pgdata=member.paths.pgdata, cluster=CLUSTER, key=KEY
+        store=local(folder), server=Server.from_url(url), pgdata=member.paths.pgdata, cluster=CLUSTER, key=KEY
     )
     await backup.backup(request)
     await member.server.close()
@@ -68,23 +68,25 @@ async def backed_up(box: Box, folder: Path) -> None:
 
 
 @pytest.mark.timeout(300)
-async def test_of_an_operated_server(box: Box, tools_of_somebody: None, short_folder: Path, tmp_path: Path) -> None:
+async def test_backup_of_a_managed_server_starts_without_the_agent(
+    box: Box, postgres_as_other_user: None, short_folder: Path, tmp_path: Path
+) -> None:
     store = tmp_path / "store"
-    await backed_up(box, store)
-    both_ways(store, short_folder)
+    await back_up_member(box, store)
+    restore_with_decryptor_and_cli(store, short_folder)
 
 
-def both_ways(store: Path, folder: Path) -> None:
+def restore_with_decryptor_and_cli(store: Path, folder: Path) -> None:
     (folder / "key").write_bytes(KEY.secret)
     decrypt("backup", folder / "key", store, folder / "by-reader")
     matriarch("restore", "--store", str(store), "--to-directory", str(folder / "by-command"))
     for data in (folder / "by-reader", folder / "by-command"):
-        for number in (1, 2):  # and once more: what it needs is not only there for the recovery
+        for number in (1, 2):  # the second start shows that the settings outlast the recovery
             process = start(data)
             try:
-                assert said(data, "SELECT count(*), sum(id) FROM orders", "app") == "1000|500500"
-                said(data, f"CREATE TABLE written_{number} AS SELECT 1 AS n", "app")
-                assert {name: said(data, f"SHOW {name}") for name in APART} == APART
+                assert query_output(data, "SELECT count(*), sum(id) FROM orders", "app") == "1000|500500"
+                query_output(data, f"CREATE TABLE written_{number} AS SELECT 1 AS n", "app")
+                assert {name: query_output(data, f"SHOW {name}") for name in STANDALONE_SETTINGS} == STANDALONE_SETTINGS
                 assert not processes.has_loaded(process.pid, SYNC_WAIT)
                 assert stat.S_IMODE((data / ".s.PGSQL.5432").stat().st_mode) == 0o700
             finally:
@@ -93,12 +95,12 @@ def both_ways(store: Path, folder: Path) -> None:
 
 
 def start(data: Path) -> subprocess.Popen[bytes]:
-    """By `postgres -D data`, until it takes writes."""
+    """Run `postgres -D data`, and wait until it accepts writes."""
     with data.with_suffix(".log").open("ab") as log:
         process = subprocess.Popen(["postgres", "-D", str(data)], stdin=subprocess.DEVNULL, stdout=log, stderr=log)
     for _ in range(150):
-        asked = psql(data, "SELECT pg_is_in_recovery()")
-        if asked.stdout.strip() == "f":
+        result = psql(data, "SELECT pg_is_in_recovery()")
+        if result.stdout.strip() == "f":
             return process
         try:
             process.wait(0.2)
@@ -109,12 +111,12 @@ def start(data: Path) -> subprocess.Popen[bytes]:
     raise AssertionError(data.with_suffix(".log").read_text()[-3000:])
 
 
-def said(data: Path, query: str, database: str = "postgres") -> str:
+def query_output(data: Path, query: str, database: str = "postgres") -> str:
     done = psql(data, query, database)
     assert done.returncode == 0, done.stderr
     return done.stdout.strip()
 
 
 def psql(data: Path, query: str, database: str = "postgres") -> subprocess.CompletedProcess[str]:
-    words = ["psql", "-XAtq", "-h", str(data), "-U", "postgres", "-d", database, "-c", query]
-    return subprocess.run(words, capture_output=True, text=True, check=False, timeout=30)
+    args = ["psql", "-XAtq", "-h", str(data), "-U", "postgres", "-d", database, "-c", query]
+    return subprocess.run(args, capture_output=True, text=True, check=False, timeout=30)

@@ -1,4 +1,4 @@
-"""Which transactions a physical backup says began after it."""
+"""A physical backup records the first transaction ID that was assigned after it."""
 
 from __future__ import annotations
 
@@ -10,8 +10,10 @@ from tests.postgres.backup.bed import Postgres, local
 from tests.postgres.backup.physbed import physical_backup
 
 
-def test_the_number_that_a_backup_ends_with(source: Postgres, short_folder: Path, tmp_path: Path) -> None:
-    """Also of a commit that is in the WAL and waits for a replica: no snapshot ends after it."""
+def test_next_xid_follows_a_commit_that_waits_for_a_replica(
+    source: Postgres, short_folder: Path, tmp_path: Path
+) -> None:
+    """The commit is already in the WAL, but no snapshot's xmax is past it yet."""
     store = local(tmp_path / "store")
     standby = source.clone(short_folder / "numbers")
     try:
@@ -19,8 +21,8 @@ def test_the_number_that_a_backup_ends_with(source: Postgres, short_folder: Path
         source.sql("ALTER SYSTEM SET synchronous_standby_names = 'nobody'", "SELECT pg_reload_conf()")
         waiting = threading.Thread(target=source.sql, args=("INSERT INTO numbers VALUES (1)",))
         waiting.start()
-        wait(lambda: source.sql("SELECT 1 FROM pg_stat_activity WHERE wait_event = 'SyncRep'"), "it waits")
-        wait(lambda: standby.sql("SELECT n FROM numbers"), "the standby has it")
+        wait(lambda: source.sql("SELECT 1 FROM pg_stat_activity WHERE wait_event = 'SyncRep'"), "the commit waits")
+        wait(lambda: standby.sql("SELECT n FROM numbers"), "the standby has the row")
         found = [physical_backup(store, server).manifest.next_xid for server in (source, standby)]
         source.sql("ALTER SYSTEM RESET synchronous_standby_names", "SELECT pg_reload_conf()")
         waiting.join()

@@ -1,4 +1,4 @@
-"""Whatever happens to a physical backup in its store: a restore names it, and the directory stays empty."""
+"""A restore reports any damage to a stored physical backup, and leaves the directory empty."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ from tests.postgres.backup.physbed import physical_backup, physical_restore
 
 
 @pytest.fixture(scope="module")
-def made(source: Postgres, tmp_path_factory: pytest.TempPathFactory) -> Path:
+def backup_folder(source: Postgres, tmp_path_factory: pytest.TempPathFactory) -> Path:
     """A store with two physical backups in several packs each, and a logical one before them."""
     folder = tmp_path_factory.mktemp("physical") / "store"
     with pytest.MonkeyPatch.context() as patch:
@@ -46,25 +46,25 @@ def made(source: Postgres, tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 
 @pytest.fixture(params=["local", "s3"])
-def store(request: pytest.FixtureRequest, made: Path, s3server: S3Server, tmp_path: Path) -> Store:
-    return copy_of(made, request.param, s3server, tmp_path)
+def store(request: pytest.FixtureRequest, backup_folder: Path, s3server: S3Server, tmp_path: Path) -> Store:
+    return copy_of(backup_folder, request.param, s3server, tmp_path)
 
 
 def packs(store: Store) -> list[Path]:
-    """Of the newest backup, the biggest first."""
+    """Return the packs of the newest backup, largest first."""
     folder = root(store) / "physical" / catalog.find(store, "latest").body.id
     return sorted(folder.glob("*.pack.*"), key=lambda p: -p.stat().st_size)
 
 
-def refused(store: Store, directory: Path, reason: str, *, verified: bool = True, **how: object) -> MatriarchError:
-    """By a restore; and, unless that was seen often enough, a verification finds the same."""
+def refused(store: Store, directory: Path, reason: str, *, verified: bool = True, **options: object) -> MatriarchError:
+    """Assert that a restore fails for `reason`. With `verified`, a verification must fail for the same reason."""
     with pytest.raises((Corrupt, Refused)) as error:
-        physical_restore(store, directory, **how)  # type: ignore[arg-type]
+        physical_restore(store, directory, **options)  # type: ignore[arg-type]
     assert error.value.reason == reason
-    keys: tuple[Kek, ...] = how.get("keys", (KEY,))  # type: ignore[assignment]
+    keys: tuple[Kek, ...] = options.get("keys", (KEY,))  # type: ignore[assignment]
     if verified:
         with pytest.raises((Corrupt, Refused)) as found:
-            verify(store, str(how.get("backup", "latest")), keys)
+            verify(store, str(options.get("backup", "latest")), keys)
         assert found.value.reason == reason
     assert not directory.exists() or not list(directory.iterdir())
     return error.value
@@ -83,14 +83,14 @@ def flip(path: Path, position: int) -> None:
         file.write(bytes([byte ^ 0x10]))
 
 
-def test_one_changed_byte_anywhere(store: Store, tmp_path: Path) -> None:
-    dice = random.Random(5)
+def test_any_changed_byte_in_a_pack_or_map_is_detected(store: Store, tmp_path: Path) -> None:
+    rng = random.Random(5)
     folder = packs(store)[0].parent
     for path in (*packs(store)[:3], packs(store)[-1], *folder.glob("map.*")):
         size = path.stat().st_size
         header = int.from_bytes(path.read_bytes()[16:20], "big")
-        # The slots after the header are free to be replaced by a copy: the stored digest still names them.
-        positions = (0, 9, 40, header + 2, size - 1, *(dice.randrange(size) for _ in range(3)))
+        # A copy may replace the key slots after the header, but the stored digest still covers them.
+        positions = (0, 9, 40, header + 2, size - 1, *(rng.randrange(size) for _ in range(3)))
         for position in positions if isinstance(store, LocalDirectory) else positions[-2:]:
             flip(path, position)
             found = refused(store, tmp_path / "data", "ObjectCorrupt", verified=False)
@@ -110,16 +110,16 @@ def test_one_changed_byte_anywhere(store: Store, tmp_path: Path) -> None:
         pytest.param(lambda p: reorder(p[0]), "ObjectCorrupt", id="two chunks in the other order"),
     ],
 )
-def test_a_pack_that_is_not_the_one(
+def test_altered_or_missing_pack_is_refused(
     store: Store, tmp_path: Path, damage: Callable[[list[Path]], object], reason: str
 ) -> None:
-    some = packs(store)
-    damage(some)
-    assert some[0].name in str(refused(store, tmp_path / "data", reason))
+    pack_files = packs(store)
+    damage(pack_files)
+    assert pack_files[0].name in str(refused(store, tmp_path / "data", reason))
 
 
 def reorder(path: Path) -> None:
-    """The first two chunks of a sealed object, swapped."""
+    """Swap the first two chunks of an encrypted object."""
     data = path.read_bytes()
     begin = int.from_bytes(data[16:20], "big")
     begin += 4 + int.from_bytes(data[begin : begin + 4], "big")
@@ -130,7 +130,7 @@ def reorder(path: Path) -> None:
     path.write_bytes(data[:begin] + b + a + data[begin + 2 * chunk :])
 
 
-def test_two_packs_swapped_and_one_of_another_backup(store: Store, tmp_path: Path) -> None:
+def test_swapped_packs_and_objects_of_another_backup_are_refused(store: Store, tmp_path: Path) -> None:
     first, second = packs(store)[:2]
     one = first.read_bytes()
     two = second.read_bytes()
@@ -146,23 +146,23 @@ def test_two_packs_swapped_and_one_of_another_backup(store: Store, tmp_path: Pat
     assert "map.json" in str(refused(store, tmp_path / "data", "ObjectCorrupt"))
 
 
-def test_keys(store: Store, tmp_path: Path) -> None:
+def test_restore_needs_the_right_key(store: Store, tmp_path: Path) -> None:
     refused(store, tmp_path / "data", "WrongKey", keys=(Kek.of(bytes(32)),))
     refused(store, tmp_path / "data", "KeyMissing", keys=())
 
 
-def test_a_directory_that_is_not_empty(store: Store, tmp_path: Path) -> None:
-    for name, word in (("postmaster.pid", "a server is or was running"), ("mine", "not empty")):
+def test_nonempty_directory_is_refused(store: Store, tmp_path: Path) -> None:
+    for name, expected_error in (("postmaster.pid", "a server is or was running"), ("mine", "not empty")):
         directory = tmp_path / name
         directory.mkdir()
         (directory / name).write_text("1")
-        with pytest.raises(Refused, match=word) as error:
+        with pytest.raises(Refused, match=expected_error) as error:
             physical_restore(store, directory)
         assert error.value.reason == Reason.TARGET_NOT_EMPTY
         assert [p.name for p in directory.iterdir()] == [name]
 
 
-def test_the_kinds_are_not_mistaken_for_each_other(store: Store, tmp_path: Path, target: Postgres) -> None:
+def test_logical_and_physical_backups_are_not_interchangeable(store: Store, tmp_path: Path, target: Postgres) -> None:
     kinds = {m.body.kind: m.body.id for m in catalog.read_catalog(store).manifests}
     assert "logical backup" in str(refused(store, tmp_path / "data", "BadSpec", backup=kinds["logical"]))
     with pytest.raises(Refused, match="physical backup") as error:

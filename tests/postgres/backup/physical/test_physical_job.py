@@ -1,4 +1,4 @@
-"""A physical backup's Job as in a cluster: the agent's roles and rules, a certificate, the replica's own address."""
+"""The physical backup Job with a cluster's roles, pg_hba rules and certificates, at the replica's own address."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ CHOSEN = "backup-2026-03-01T02:00:00.000Z-abcdefghij"
 
 @pytest.fixture
 def resolved(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Members' names as the cluster's DNS knows them."""
+    """Resolve the members' names as the cluster's DNS would."""
     resolve = socket.getaddrinfo
 
     def lookup(host: Any, *args: Any, **more: Any) -> Any:
@@ -64,7 +64,7 @@ def job(box: Box, member: Member, folder: Path, system: str, *, user: str = "mat
     return Job(JobSpec.from_json(spec.to_json()), str(folder / "keys"))
 
 
-async def test_a_replica_is_read_by_its_own_name_and_a_promotion_ends_it(
+async def test_job_backs_up_a_replica_by_name_and_fails_on_promotion(
     box: Box, tools: Path, tmp_path: Path, resolved: None, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     one = await box.primary()
@@ -74,8 +74,8 @@ async def test_a_replica_is_read_by_its_own_name_and_a_promotion_ends_it(
     (tmp_path / "store").mkdir()
     store = local(tmp_path / "store")
 
-    stranger = await job(box, two, tmp_path, system, user="matriarch_pooler").run()
-    assert (stranger.reason, exit_code(stranger)) == (Reason.PERMISSION_DENIED, Exit.REFUSED)
+    wrong_role = await job(box, two, tmp_path, system, user="matriarch_pooler").run()
+    assert (wrong_role.reason, exit_code(wrong_role)) == (Reason.PERMISSION_DENIED, Exit.REFUSED)
 
     made = await job(box, two, tmp_path, system).run()
     assert made.ok, made.message
@@ -110,14 +110,14 @@ async def test_a_replica_is_read_by_its_own_name_and_a_promotion_ends_it(
     chosen = BackupTask(name=CHOSEN.replace("02:00", "03:00"), method="physical", pgdata=str(two.paths.pgdata))
     failed = await job(box, two, tmp_path, system, backup=chosen).run()
     assert (failed.ok, failed.reason, exit_code(failed)) == (False, Reason.SOURCE_CHANGED, Exit.RETRY)
-    # Which of them it is depends on how far the promotion has come.
-    assert any(said in failed.message for said in ("promoted", "standby on timeline 1", "from timeline 1 to 2"))
+    # The message depends on how far the promotion has progressed.
+    assert any(text in failed.message for text in ("promoted", "standby on timeline 1", "from timeline 1 to 2"))
     assert len(keys_in(store, "manifests")) == 1
     assert all(made.backup.id in key for key in keys_in(store, "physical"))
     monkeypatch.undo()
 
 
-def test_a_physical_task_says_where_the_files_are() -> None:
+def test_physical_task_requires_pgdata() -> None:
     with pytest.raises(ValueError, match="pgdata must be set"):
         JobSpec(
             task="backup",

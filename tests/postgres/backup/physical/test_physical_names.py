@@ -1,4 +1,4 @@
-"""What a physical backup says of the databases in its files, for a restore without the cluster's spec."""
+"""A physical backup records its databases and their owners, for a restore without the cluster's spec."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from tests.postgres.backup.physbed import physical_backup
 
 
 def test_the_largest_database_and_its_owner_come_first(source: Postgres, tmp_path: Path) -> None:
-    """Also with a name that no DatabaseCluster can have: whoever reads it decides. Nothing of it is in the clear."""
+    """Even names that are invalid in a DatabaseCluster are recorded, for the reader to judge. All are encrypted."""
     store = local(tmp_path / "store")
     source.sql('CREATE ROLE "müller"')
     source.sql('CREATE DATABASE "orders 2024" OWNER "müller"')

@@ -1,4 +1,4 @@
-"""A physical backup of a server at work, restored into a directory from which PostgreSQL starts with the same rows."""
+"""A physical backup of a busy server restores to a directory from which PostgreSQL starts with the same rows."""
 
 from __future__ import annotations
 
@@ -78,7 +78,7 @@ def test_under_load(source: Postgres, store: Store, short_folder: Path, tmp_path
         server.stop()
 
 
-def test_catalogue_knows_both_kinds(source: Postgres, tmp_path: Path) -> None:
+def test_catalog_lists_logical_and_physical_backups(source: Postgres, tmp_path: Path) -> None:
     from tests.postgres.backup.bed import make_backup
 
     store = local(tmp_path / "store")
@@ -92,7 +92,7 @@ def test_catalogue_knows_both_kinds(source: Postgres, tmp_path: Path) -> None:
     assert catalog.find(store, "latest").body.id == logical.body.id
 
 
-def test_in_the_clear(source: Postgres, tmp_path: Path) -> None:
+def test_unencrypted_backup_restores_without_a_key(source: Postgres, tmp_path: Path) -> None:
     store = local(tmp_path / "store")
     opened = physical_backup(store, source, key=None)
     assert "not encrypted" in opened.body.warnings[0]

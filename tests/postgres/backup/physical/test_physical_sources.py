@@ -1,4 +1,4 @@
-"""Where a physical backup is read: standbys, promotions, bad pages, wrong directories; and kills."""
+"""Physical backups with standbys, promotions, bad pages, wrong data directories and kills."""
 
 from __future__ import annotations
 
@@ -31,11 +31,11 @@ from tests.postgres.backup.physbed import amcheck, load, physical_backup, physic
 from tests.postgres.backup.timing import wait_for
 
 
-def test_a_standby_under_load(source: Postgres, short_folder: Path, tmp_path: Path) -> None:
+def test_backup_of_a_standby_under_load_is_consistent(source: Postgres, short_folder: Path, tmp_path: Path) -> None:
     store = local(tmp_path / "store")
     standby = source.clone(short_folder / "standby")
     try:
-        # As our replicas run. Without it, and with no delay allowed, each change that removes rows cancels a query.
+        # Our replicas use this setting. Without it, and with no standby delay, every row cleanup cancels a query.
         standby.sql("ALTER SYSTEM SET hot_standby_feedback = on", "SELECT pg_reload_conf()")
         with load(source) as done:
             while len(done) < 30:
@@ -56,7 +56,7 @@ def test_a_standby_under_load(source: Postgres, short_folder: Path, tmp_path: Pa
         standby.stop()
 
 
-def test_a_promotion_in_the_middle(
+def test_promotion_during_a_physical_backup_fails_it(
     source: Postgres, short_folder: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     store = local(tmp_path / "store")
@@ -74,7 +74,7 @@ def test_a_promotion_in_the_middle(
         assert error.value.reason == Reason.SOURCE_CHANGED
         assert keys_in(store) == []
         assert keys_in(store, "physical") == []
-        # Of the new timeline, with its history.
+        # The next backup is on the new timeline, and includes its history file.
         monkeypatch.undo()
         opened = physical_backup(store, standby)
         assert opened.body.physical is not None
@@ -85,21 +85,23 @@ def test_a_promotion_in_the_middle(
         standby.stop()
 
 
-def test_a_replica_that_follows_a_new_primary(source: Postgres, short_folder: Path, tmp_path: Path) -> None:
+def test_replica_can_be_backed_up_after_following_a_new_primary(
+    source: Postgres, short_folder: Path, tmp_path: Path
+) -> None:
     """Its last checkpoint lies in the new timeline's first segment, which begins as a copy of the old one's."""
     store = local(tmp_path / "store")
-    heir = source.clone(short_folder / "heir")
+    new_primary = source.clone(short_folder / "heir")
     replica = source.clone(short_folder / "replica")
     try:
         source.sql("CREATE TABLE kept AS SELECT generate_series(1, 100) AS i")
         source.stop()
-        heir.sql("SELECT pg_promote(true, 60)")
+        new_primary.sql("SELECT pg_promote(true, 60)")
         replica.sql(
-            f"ALTER SYSTEM SET primary_conninfo = 'host={heir.folder} user=postgres'", "SELECT pg_reload_conf()"
+            f"ALTER SYSTEM SET primary_conninfo = 'host={new_primary.folder} user=postgres'", "SELECT pg_reload_conf()"
         )
-        heir.sql("CREATE TABLE since AS SELECT generate_series(1, 50) AS i")
-        wait_for(replica, heir)
-        checkpoint = threading.Timer(3, heir.sql, ["CHECKPOINT"])  # its own comes within minutes
+        new_primary.sql("CREATE TABLE since AS SELECT generate_series(1, 50) AS i")
+        wait_for(replica, new_primary)
+        checkpoint = threading.Timer(3, new_primary.sql, ["CHECKPOINT"])  # a timed checkpoint would take minutes
         checkpoint.start()
         opened = physical_backup(store, replica)
         checkpoint.join()
@@ -114,31 +116,33 @@ def test_a_replica_that_follows_a_new_primary(source: Postgres, short_folder: Pa
             server.stop()
     finally:
         replica.stop()
-        heir.stop()
+        new_primary.stop()
         source.start()
         source.sql("DROP TABLE IF EXISTS kept")
 
 
-def test_nothing_is_missing_that_a_standby_had_shown(source: Postgres, short_folder: Path, tmp_path: Path) -> None:
-    """A primary that was killed and follows its heir, who has made no checkpoint yet: what came since is in it."""
+def test_backup_includes_all_rows_that_were_visible_on_the_standby(
+    source: Postgres, short_folder: Path, tmp_path: Path
+) -> None:
+    """The standby is a killed primary. It follows the new primary, which has not completed a checkpoint yet."""
     store = local(tmp_path / "store")
     old = source.clone(short_folder / "old")
     old.sql("SELECT pg_promote(true, 60)", "CHECKPOINT")
-    heir = old.clone(short_folder / "next")
+    new_primary = old.clone(short_folder / "next")
     try:
-        # Pages that the heir has to write: its first checkpoint takes its time, as in a cluster at work.
+        # Dirty pages make the new primary's first checkpoint slow, as in a busy cluster.
         old.sql("CREATE TABLE filler AS SELECT repeat('x', 2000) FROM generate_series(1, 8000)")
-        wait_for(heir, old)
+        wait_for(new_primary, old)
         old.stop(signal.SIGKILL)
-        heir.sql("SELECT pg_promote(true, 60)", "CREATE TABLE shown AS SELECT generate_series(1, 10) AS i")
+        new_primary.sql("SELECT pg_promote(true, 60)", "CREATE TABLE shown AS SELECT generate_series(1, 10) AS i")
         (old.folder / "data" / "standby.signal").touch()
         with (old.folder / "data" / "postgresql.auto.conf").open("a") as file:
-            file.write(f"primary_conninfo = 'host={heir.folder} user=postgres'\n")
+            file.write(f"primary_conninfo = 'host={new_primary.folder} user=postgres'\n")
         (old.folder / "data" / "postmaster.pid").unlink(missing_ok=True)
         old.start()
-        wait_for(old, heir)
+        wait_for(old, new_primary)
         assert old.sql("SELECT count(*) FROM shown") == [(10,)]
-        checkpoint = threading.Timer(3, heir.sql, ["CHECKPOINT"])
+        checkpoint = threading.Timer(3, new_primary.sql, ["CHECKPOINT"])
         checkpoint.start()
         opened = physical_backup(store, old)
         checkpoint.join()
@@ -152,30 +156,30 @@ def test_nothing_is_missing_that_a_standby_had_shown(source: Postgres, short_fol
             server.stop()
     finally:
         old.stop()
-        heir.stop()
+        new_primary.stop()
 
 
-def test_a_replica_that_goes_over_to_a_new_primary_in_the_middle(
+def test_timeline_switch_of_the_replica_fails_the_backup(
     source: Postgres, short_folder: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """By a reload, so that the backup's session lives on, and pg_control still has the old timeline."""
+    """The replica switches by a reload, so the backup's session survives and pg_control has the old timeline."""
     store = local(tmp_path / "store")
     old = source.clone(short_folder / "first")
     old.sql("SELECT pg_promote(true, 60)", "CHECKPOINT")
-    heir = old.clone(short_folder / "second")
+    new_primary = old.clone(short_folder / "second")
     replica = old.clone(short_folder / "reader")
     old.sql("CREATE TABLE filler AS SELECT generate_series(1, 100) AS i")  # the fork is within a segment that both have
     read = engine.read_control
 
     def failing_over(pgdata: Path) -> bytes:
-        wait_for(heir, old)
+        wait_for(new_primary, old)
         old.stop(signal.SIGKILL)
-        heir.sql("SELECT pg_promote(true, 60)")
+        new_primary.sql("SELECT pg_promote(true, 60)")
         replica.sql(
-            f"ALTER SYSTEM SET primary_conninfo = 'host={heir.folder} user=postgres'", "SELECT pg_reload_conf()"
+            f"ALTER SYSTEM SET primary_conninfo = 'host={new_primary.folder} user=postgres'", "SELECT pg_reload_conf()"
         )
-        heir.sql("CREATE TABLE since AS SELECT generate_series(1, 50) AS i")
-        wait_for(replica, heir)
+        new_primary.sql("CREATE TABLE since AS SELECT generate_series(1, 50) AS i")
+        wait_for(replica, new_primary)
         return read(pgdata)
 
     monkeypatch.setattr(engine, "read_control", failing_over)
@@ -186,16 +190,16 @@ def test_a_replica_that_goes_over_to_a_new_primary_in_the_middle(
         assert keys_in(store, "physical", "manifests") == []
     finally:
         replica.stop()
-        heir.stop()
+        new_primary.stop()
 
 
-def test_wal_that_is_gone_at_the_end_leaves_no_backup(
+def test_missing_wal_at_the_end_leaves_no_backup(
     source: Postgres, short_folder: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The first or the last segment that replay needs, or the history of the timeline."""
+    """The missing file is the first or last segment that replay needs, or the timeline's history file."""
     store = local(tmp_path / "store")
     end = engine.end
-    away = tmp_path / "away"
+    hidden = tmp_path / "away"
     server = source.clone(short_folder / "lacking")
     lost = Path()
 
@@ -205,7 +209,7 @@ def test_wal_that_is_gone_at_the_end_leaves_no_backup(
         ended = await end(session, begun, pgdata)
         first, *_, last = engine.wal.segments(2, begun.start_lsn, ended.stop_lsn, begun.segment_size)
         lost = pgdata / "pg_wal" / {"first": first, "last": last}.get(which, which)
-        lost.rename(away)
+        lost.rename(hidden)
         return ended
 
     try:
@@ -216,19 +220,19 @@ def test_wal_that_is_gone_at_the_end_leaves_no_backup(
                 physical_backup(store, server)
             assert f"cannot use the WAL file {lost.name}:" in str(error.value)
             assert keys_in(store, "physical", "manifests") == []
-            away.rename(lost)
+            hidden.rename(lost)
     finally:
         server.stop()
 
 
-def test_what_ends_the_process_after_the_manifest_takes_nothing_away(
+def test_cancellation_after_the_manifest_keeps_the_backup(
     source: Postgres, short_folder: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     store = local(tmp_path / "store")
     complete = engine.complete
 
-    def ended(*given: Any, **how: Any) -> Any:
-        complete(*given, **how)
+    def ended(*args: Any, **options: Any) -> Any:
+        complete(*args, **options)
         raise asyncio.CancelledError
 
     monkeypatch.setattr(engine, "complete", ended)
@@ -239,8 +243,8 @@ def test_what_ends_the_process_after_the_manifest_takes_nothing_away(
     physical_restore(store, short_folder / "ended" / "data")
 
 
-def test_our_page_check_says_what_pg_checksums_says(source: Postgres, short_folder: Path, tmp_path: Path) -> None:
-    """On every page of a server that was stopped, then with one byte changed."""
+def test_page_check_agrees_with_pg_checksums(source: Postgres, short_folder: Path, tmp_path: Path) -> None:
+    """Both check every page of a stopped server, before and after one byte is changed."""
     store = local(tmp_path / "store")
     physical_backup(store, source)
     physical_restore(store, short_folder / "r3" / "data")
@@ -308,7 +312,7 @@ def test_tablespaces_are_refused(source: Postgres, short_folder: Path, tmp_path:
         source.sql("DROP TABLESPACE space")
 
 
-def test_the_server_forgets_a_backup_that_failed(
+def test_failed_backup_leaves_no_slot_or_objects(
     source: Postgres, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     store = local(tmp_path / "store")
@@ -337,18 +341,18 @@ asyncio.run(backup.backup(physical_request(local(Path(sys.argv[2])), Postgres(Pa
 """
 
 
-def test_killed_at_random_moments(source: Postgres, tmp_path: Path) -> None:
-    """SIGKILL: whatever is a backup afterwards restores; whatever else lies there is swept."""
+def test_random_kills_leave_only_restorable_backups(source: Postgres, tmp_path: Path) -> None:
+    """After SIGKILL, every backup with a manifest restores, and the sweeper removes all other objects."""
     folder = tmp_path / "store"
-    dice = random.Random(7)
+    rng = random.Random(7)
     command = [sys.executable, "-c", _CHILD, str(source.folder), str(folder)]
     environment = {**os.environ, "PYTHONPATH": "operator:."}
     began = time.monotonic()
     subprocess.run(command, env=environment, check=True)
-    whole = time.monotonic() - began
+    duration = time.monotonic() - began
     for _ in range(10):
         child = subprocess.Popen(command, env=environment)
-        timer = threading.Timer(dice.uniform(0.3, 1.0) * whole, lambda c=child: c.send_signal(signal.SIGKILL))  # type: ignore[misc]
+        timer = threading.Timer(rng.uniform(0.3, 1.0) * duration, lambda c=child: c.send_signal(signal.SIGKILL))  # type: ignore[misc]
         timer.start()
         child.wait()
         timer.cancel()
@@ -358,7 +362,7 @@ def test_killed_at_random_moments(source: Postgres, tmp_path: Path) -> None:
     for number, manifest in enumerate(known.manifests):
         assert catalog.is_complete(store, manifest)
         physical_restore(store, tmp_path / f"r{number}", backup=manifest.body.id)
-    # What was left goes once its markers are old.
+    # Leftovers are deleted once their markers are old.
     old = time.time() - timedelta(days=1).total_seconds()
     for path in folder.rglob("*"):
         if path.is_file():

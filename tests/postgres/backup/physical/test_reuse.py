@@ -1,4 +1,4 @@
-"""Restores that take what is the same from another data directory: the same files as without, and fewer packs read."""
+"""A restore that reuses unchanged data from another directory produces the same files, and reads fewer packs."""
 
 from __future__ import annotations
 
@@ -26,33 +26,33 @@ from matriarch.repository import catalog
 from matriarch.repository.spec import LocalStore
 from matriarch.repository.stores.local import LocalDirectory
 from tests.postgres.backup.bed import KEY, Postgres, local, root
-from tests.postgres.backup.incrbed import checksums_are_right, content, incremental, summarizing
+from tests.postgres.backup.incrbed import assert_checksums_valid, content, incremental, summarizing
 from tests.postgres.backup.physbed import amcheck, load, physical_restore, started
 
-PACK = 4 << 20  # bytes: of a small server's files there have to be several
+PACK = 4 << 20  # bytes; small enough that a small server needs several packs
 
 
-class Counted(LocalDirectory):
-    """Which packs were read."""
+class RecordingStore(LocalDirectory):
+    """A store that records which packs were read."""
 
     def __init__(self, folder: Path) -> None:
         folder.mkdir(exist_ok=True)
         super().__init__(LocalStore(path=str(folder)))
         self.packs: list[str] = []
-        self.then: Callable[[], object] = lambda: None
+        self.on_pack_read: Callable[[], object] = lambda: None
 
     @contextmanager
     def read(self, key: str) -> Iterator[Iterator[bytes]]:
         if ".pack" in key:
             self.packs.append(key)
-            self.then()
+            self.on_pack_read()
         with super().read(key) as pieces:
             yield pieces
 
 
 @pytest.fixture(scope="module")
 def server(tools: Path, short_folder: Path) -> Iterator[Postgres]:
-    """With WAL summaries, and tables of which one never changes."""
+    """A server with WAL summaries, and two tables of which one never changes."""
     made = Postgres(short_folder / "reuse")
     try:
         made.create()
@@ -78,7 +78,7 @@ def small_packs() -> Iterator[None]:
 
 @pytest.fixture(scope="module")
 def made(server: Postgres, tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """A store with one backup, and what a restore without anything to take makes of it, beside it."""
+    """A folder with one backup in `store`, and its restore without reuse in `plain`."""
     folder = tmp_path_factory.mktemp("reuse")
     incremental(local(folder / "store"), server)
     physical_restore(local(folder / "store"), folder / "plain")
@@ -86,8 +86,8 @@ def made(server: Postgres, tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 
 @pytest.fixture
-def store(made: Path) -> Counted:
-    return Counted(made / "store")
+def store(made: Path) -> RecordingStore:
+    return RecordingStore(made / "store")
 
 
 @pytest.fixture
@@ -97,7 +97,7 @@ def old(made: Path, tmp_path: Path) -> Path:
 
 
 def files(directory: Path) -> dict[str, object]:
-    """All that is in it, by content, without following a link."""
+    """Describe every entry of the directory by mode and content, without following links."""
     found: dict[str, object] = {}
     for path in sorted(directory.rglob("*")):
         name = str(path.relative_to(directory))
@@ -111,8 +111,8 @@ def files(directory: Path) -> dict[str, object]:
     return found
 
 
-def same(new: Path, plain: Path) -> bool:
-    """But for the time of what a restore writes itself."""
+def same_files(new: Path, plain: Path) -> bool:
+    """Compare two directories, ignoring the timestamps of the files that a restore generates."""
     one = files(new)
     other = files(plain)
     for name in ("postgresql.auto.conf", "recovery.signal"):
@@ -121,14 +121,14 @@ def same(new: Path, plain: Path) -> bool:
     return one == other
 
 
-def the_map(store: LocalDirectory, backup: str = "latest") -> FileMap:
+def file_map(store: LocalDirectory, backup: str = "latest") -> FileMap:
     opened = restore.find(store, backup, (KEY,), allow_unencrypted=False)
     return unpacking.read_map(store, opened)[1]
 
 
 def biggest(store: LocalDirectory) -> str:
-    """The file that lies in the most packs: a table."""
-    return max(the_map(store).files, key=lambda f: len({p.pack for p in f.pieces})).path
+    """Return the file that spans the most packs, which is a table."""
+    return max(file_map(store).files, key=lambda f: len({p.pack for p in f.pieces})).path
 
 
 def flip(path: Path, at: int) -> None:
@@ -139,48 +139,48 @@ def flip(path: Path, at: int) -> None:
         file.write(bytes([byte ^ 1]))
 
 
-def test_of_the_same_content_nothing_is_fetched(store: Counted, old: Path, made: Path, tmp_path: Path) -> None:
+def test_identical_directory_needs_no_download(store: RecordingStore, old: Path, made: Path, tmp_path: Path) -> None:
     before = files(old)
     tracker = ProgressTracker()
     physical_restore(store, tmp_path / "new", reuse=old, tracker=tracker)
     assert store.packs == []
-    assert tracker.reused == the_map(store).size
-    assert same(tmp_path / "new", made / "plain")
+    assert tracker.reused == file_map(store).size
+    assert same_files(tmp_path / "new", made / "plain")
     assert files(old) == before
 
 
-def half_gone(old: Path, store: LocalDirectory) -> None:
-    """Every second file."""
+def delete_half_of_files(old: Path, store: LocalDirectory) -> None:
+    """Delete every second file."""
     for number, path in enumerate(sorted(p for p in old.rglob("*") if p.is_file())):
         if number % 2:
             path.unlink()
 
 
-def half_long(old: Path, store: LocalDirectory) -> None:
+def truncate_table(old: Path, store: LocalDirectory) -> None:
     path = old / biggest(store)
     os.truncate(path, path.stat().st_size // 2)
 
 
-def turned_around(old: Path, store: LocalDirectory) -> None:
+def swap_table_parts(old: Path, store: LocalDirectory) -> None:
     path = old / biggest(store)
     content = path.read_bytes()
     path.write_bytes(content[PACK : 2 * PACK] + content[:PACK] + content[2 * PACK :])
 
 
-def linked_away(old: Path, store: LocalDirectory) -> None:
-    """With the same content behind the link."""
+def symlink_base(old: Path, store: LocalDirectory) -> None:
+    """Replace `base` with a symbolic link to the same content."""
     (old / "base").rename(old.parent / "base")
     (old / "base").symlink_to(old.parent / "base")
 
 
-def linked(old: Path, store: LocalDirectory) -> None:
+def symlink_table(old: Path, store: LocalDirectory) -> None:
     path = old / biggest(store)
     path.rename(old.parent / "table")
     path.symlink_to(old.parent / "table")
 
 
-def unreadable(old: Path, store: LocalDirectory) -> None:
-    """A directory under the table's name, and a pipe under another one."""
+def replace_with_non_files(old: Path, store: LocalDirectory) -> None:
+    """Replace the table with a directory, and pg_control with a pipe."""
     path = old / biggest(store)
     path.unlink()
     path.mkdir()
@@ -193,16 +193,16 @@ def unreadable(old: Path, store: LocalDirectory) -> None:
     [
         pytest.param(lambda old, store: flip(old / biggest(store), PACK + 5), 1, id="one byte"),
         pytest.param(lambda old, store: flip(old / CONTROL, 7), 1, id="one byte of pg_control"),
-        pytest.param(turned_around, 2, id="two parts of a file swapped"),
-        pytest.param(half_long, None, id="half of a file"),
-        pytest.param(half_gone, None, id="half of the files"),
-        pytest.param(linked, None, id="a symbolic link"),
-        pytest.param(linked_away, None, id="a folder that is a symbolic link"),
-        pytest.param(unreadable, None, id="no files"),
+        pytest.param(swap_table_parts, 2, id="two parts of a file swapped"),
+        pytest.param(truncate_table, None, id="half of a file"),
+        pytest.param(delete_half_of_files, None, id="half of the files"),
+        pytest.param(symlink_table, None, id="a symbolic link"),
+        pytest.param(symlink_base, None, id="a folder that is a symbolic link"),
+        pytest.param(replace_with_non_files, None, id="no files"),
     ],
 )
-def test_a_damaged_directory(
-    store: Counted,
+def test_only_packs_that_differ_from_the_directory_are_fetched(
+    store: RecordingStore,
     old: Path,
     made: Path,
     tmp_path: Path,
@@ -213,9 +213,9 @@ def test_a_damaged_directory(
     before = files(old)
     tracker = ProgressTracker()
     physical_restore(store, tmp_path / "new", reuse=old, tracker=tracker)
-    assert same(tmp_path / "new", made / "plain")
+    assert same_files(tmp_path / "new", made / "plain")
     assert files(old) == before
-    contents = the_map(store)
+    contents = file_map(store)
     fetched = {pack.path: pack.size for pack in contents.packs if pack.path in store.packs}
     assert len(store.packs) == len(fetched)  # none twice
     assert tracker.reused == contents.size - sum(fetched.values())
@@ -223,8 +223,8 @@ def test_a_damaged_directory(
     assert packs is None or len(fetched) == packs
 
 
-class Steps(ProgressTracker):
-    """How many bytes each step had counted at its end, and how many it was to have."""
+class RecordingTracker(ProgressTracker):
+    """Records the completed and the expected bytes at the end of each step."""
 
     ended: dict[str, tuple[int, int | None]]
 
@@ -233,45 +233,45 @@ class Steps(ProgressTracker):
         super().step(name, bytes_total=bytes_total, tables_total=tables_total)
 
 
-def test_a_limit_is_for_what_is_read_there_too(store: Counted, old: Path, tmp_path: Path) -> None:
-    """Of a pack that differs both ways; the progress counts it once."""
+def test_rate_limit_also_applies_to_reused_data(store: RecordingStore, old: Path, tmp_path: Path) -> None:
+    """A pack that differs counts twice for the limit, when read and when fetched, but once for the progress."""
     flip(old / biggest(store), PACK + 5)
     waits: list[float] = []
-    tracker = Steps(throttle=Throttle(1 << 20, waits.append, lambda: 0.0))
+    tracker = RecordingTracker(throttle=Throttle(1 << 20, waits.append, lambda: 0.0))
     physical_restore(store, tmp_path / "new", reuse=old, tracker=tracker)
-    size = the_map(store).size
+    size = file_map(store).size
     assert len(store.packs) == 1
     assert tracker.ended["Restoring"] == (size, size)
-    assert max(waits) == pytest.approx((size + PACK) / (1 << 20), abs=1.1)  # the last piece is waited for by the next
+    assert max(waits) == pytest.approx((size + PACK) / (1 << 20), abs=1.1)  # each piece delays only the next one
 
 
-def test_a_directory_of_something_else(store: Counted, made: Path, tmp_path: Path) -> None:
+def test_unrelated_directory_causes_a_full_download(store: RecordingStore, made: Path, tmp_path: Path) -> None:
     (tmp_path / "old").mkdir()
     tracker = ProgressTracker()
     physical_restore(store, tmp_path / "new", reuse=tmp_path / "old", tracker=tracker)
-    assert same(tmp_path / "new", made / "plain")
+    assert same_files(tmp_path / "new", made / "plain")
     assert tracker.reused == 0
-    assert len(store.packs) == len(the_map(store).packs)
+    assert len(store.packs) == len(file_map(store).packs)
 
 
 def test_a_pack_of_which_one_piece_differs_is_fetched_whole(
-    store: Counted, old: Path, made: Path, tmp_path: Path
+    store: RecordingStore, old: Path, made: Path, tmp_path: Path
 ) -> None:
-    contents = the_map(store)
+    contents = file_map(store)
     number, pieces = max(contents.by_pack().items(), key=lambda np: len(np[1]))
     assert len(pieces) > 20
     file, last = pieces[-1]
     flip(old / file.path, last.end - 1)
     physical_restore(store, tmp_path / "new", reuse=old)
     assert store.packs == [contents.packs[number].path]
-    assert same(tmp_path / "new", made / "plain")
+    assert same_files(tmp_path / "new", made / "plain")
 
 
-def test_the_directory_of_a_server_that_writes(server: Postgres, short_folder: Path, tmp_path: Path) -> None:
-    """A chain, onto the present: of the newest backup and of those before it."""
+def test_directory_of_a_running_server_can_be_reused(server: Postgres, short_folder: Path, tmp_path: Path) -> None:
+    """Every backup of a chain is restored with the live data directory as the source of reuse."""
     folder = tmp_path / "store"
     backups = [incremental(local(folder), server)[0]]
-    told: dict[str, object] = {}
+    expected: dict[str, object] = {}
     for number in (1, 2):
         server.sql(
             f"UPDATE busy SET n = {number} WHERE id % 700 = {number}",
@@ -279,10 +279,10 @@ def test_the_directory_of_a_server_that_writes(server: Postgres, short_folder: P
             "INSERT INTO more SELECT g FROM generate_series(1, 50000) g",
         )
         backups.append(incremental(local(folder), server)[0])
-        told = content(server)
+        expected = content(server)
     with load(server, "other"):
         for backup in backups:
-            store = Counted(folder)
+            store = RecordingStore(folder)
             plain = tmp_path / "plain" / backup.body.id
             new = tmp_path / "new" / backup.body.id
             physical_restore(store, plain, backup=backup.body.id)
@@ -290,7 +290,7 @@ def test_the_directory_of_a_server_that_writes(server: Postgres, short_folder: P
             store.packs = []
             tracker = ProgressTracker()
             physical_restore(store, new, backup=backup.body.id, reuse=server.folder / "data", tracker=tracker)
-            assert same(new, plain)
+            assert same_files(new, plain)
             assert 0 < len(store.packs) < all_packs
             assert tracker.reused > 16 << 20  # the quiet table
     here = short_folder / "reused"
@@ -298,17 +298,17 @@ def test_the_directory_of_a_server_that_writes(server: Postgres, short_folder: P
     shutil.move(tmp_path / "new" / backups[-1].body.id, here / "data")
     restored = started(here)
     try:
-        assert content(restored) == told
+        assert content(restored) == expected
         amcheck(restored)
     finally:
         restored.stop()
-    checksums_are_right(here / "data")
+    assert_checksums_valid(here / "data")
     server.sql("DROP TABLE more, other")
 
 
-def test_a_chain_onto_the_full_one_below_it(server: Postgres, tmp_path: Path) -> None:
+def test_reusing_the_restored_parent_fetches_only_the_increment(server: Postgres, tmp_path: Path) -> None:
     """The old directory has pages that an increment replaces: only those come from the increment."""
-    store = Counted(tmp_path / "store")
+    store = RecordingStore(tmp_path / "store")
     full, _ = incremental(store, server)
     physical_restore(store, tmp_path / "old", backup=full.body.id)
     server.sql("UPDATE busy SET n = 9 WHERE id % 900 = 1")
@@ -316,17 +316,19 @@ def test_a_chain_onto_the_full_one_below_it(server: Postgres, tmp_path: Path) ->
     physical_restore(store, tmp_path / "plain")
     store.packs = []
     physical_restore(store, tmp_path / "new", reuse=tmp_path / "old")
-    assert same(tmp_path / "new", tmp_path / "plain")
+    assert same_files(tmp_path / "new", tmp_path / "plain")
     assert {path.split("/")[1] for path in store.packs} == {newest.body.id}
     physical_restore(store, tmp_path / "back", backup=full.body.id, reuse=tmp_path / "plain")
-    assert same(tmp_path / "back", tmp_path / "old")
+    assert same_files(tmp_path / "back", tmp_path / "old")
 
 
-def test_an_end_in_the_middle_leaves_the_directory_empty(store: Counted, old: Path, made: Path, tmp_path: Path) -> None:
-    half_gone(old, store)
+def test_stopped_restore_leaves_the_directory_empty(
+    store: RecordingStore, old: Path, made: Path, tmp_path: Path
+) -> None:
+    delete_half_of_files(old, store)
     before = files(old)
     stop = StopFlag()
-    store.then = stop.set
+    store.on_pack_read = stop.set
     (tmp_path / "new").mkdir()
     with pytest.raises(Unavailable, match="cancelled"):
         physical_restore(store, tmp_path / "new", reuse=old, stop=stop)
@@ -334,13 +336,13 @@ def test_an_end_in_the_middle_leaves_the_directory_empty(store: Counted, old: Pa
     assert files(old) == before
 
 
-def test_a_damaged_pack_is_still_found(store: Counted, old: Path, made: Path, tmp_path: Path) -> None:
-    """One that is fetched; of what is not fetched nobody knows."""
-    copy = Counted(Path(shutil.copytree(made / "store", tmp_path / "copy")))
-    pack = next(p for p in copy_packs(copy) if p.size == PACK)
+def test_a_damaged_pack_is_still_found(store: RecordingStore, old: Path, made: Path, tmp_path: Path) -> None:
+    """Damage is detected only in packs that are fetched."""
+    copy = RecordingStore(Path(shutil.copytree(made / "store", tmp_path / "copy")))
+    pack = next(p for p in packs_of_biggest_file(copy) if p.size == PACK)
     flip(root(copy) / pack.path, pack.stored_size // 2)
     physical_restore(copy, tmp_path / "new", reuse=old)
-    assert same(tmp_path / "new", made / "plain")
+    assert same_files(tmp_path / "new", made / "plain")
     (old / biggest(copy)).unlink()
     before = files(old)
     with pytest.raises(Corrupt) as error:
@@ -350,21 +352,23 @@ def test_a_damaged_pack_is_still_found(store: Counted, old: Path, made: Path, tm
     assert files(old) == before
 
 
-def copy_packs(store: LocalDirectory) -> tuple[Pack, ...]:
-    """Those of the biggest file."""
-    contents = the_map(store)
+def packs_of_biggest_file(store: LocalDirectory) -> tuple[Pack, ...]:
+    """Return the packs that hold pieces of the biggest file."""
+    contents = file_map(store)
     path = biggest(store)
     (file,) = (f for f in contents.files if f.path == path)
     return tuple(contents.packs[p.pack] for p in file.pieces)
 
 
-def test_a_directory_that_changes_all_the_while(store: Counted, old: Path, made: Path, tmp_path: Path) -> None:
+def test_concurrent_changes_to_the_directory_do_not_affect_the_result(
+    store: RecordingStore, old: Path, made: Path, tmp_path: Path
+) -> None:
     table = old / biggest(store)
-    over = threading.Event()
+    finished = threading.Event()
 
     def scribble() -> None:
         at = 0
-        while not over.wait(0.001):
+        while not finished.wait(0.001):
             flip(table, at % table.stat().st_size)
             at += 999_983
 
@@ -373,13 +377,13 @@ def test_a_directory_that_changes_all_the_while(store: Counted, old: Path, made:
     try:
         for number in range(3):
             physical_restore(store, tmp_path / str(number), reuse=old)
-            assert same(tmp_path / str(number), made / "plain")
+            assert same_files(tmp_path / str(number), made / "plain")
     finally:
-        over.set()
+        finished.set()
         thread.join()
 
 
-def test_refusals_come_before_anything_is_done(store: Counted, old: Path, tmp_path: Path) -> None:
+def test_invalid_reuse_directory_is_refused_before_any_change(store: RecordingStore, old: Path, tmp_path: Path) -> None:
     for reuse, new, word in (
         (tmp_path / "gone", tmp_path / "new", "readable data directory"),
         (old, old / "new", "overlaps the destination"),
@@ -408,14 +412,14 @@ def xfs(tmp_path: Path) -> Iterator[Path]:
 
 def used(place: Path) -> int:
     os.sync()
-    about = os.statvfs(place)
-    return (about.f_blocks - about.f_bfree) * about.f_frsize
+    stats = os.statvfs(place)
+    return (stats.f_blocks - stats.f_bfree) * stats.f_frsize
 
 
-def test_on_xfs_the_extents_are_shared(store: Counted, made: Path, xfs: Path) -> None:
+def test_on_xfs_the_extents_are_shared(store: RecordingStore, made: Path, xfs: Path) -> None:
     old = Path(shutil.copytree(made / "plain", xfs / "old"))
     table = biggest(store)
-    size = the_map(store).size
+    size = file_map(store).size
     flip(old / table, PACK + 5)
     before = files(old)
     empty = used(xfs)
@@ -423,9 +427,9 @@ def test_on_xfs_the_extents_are_shared(store: Counted, made: Path, xfs: Path) ->
     physical_restore(store, xfs / "new", reuse=old, tracker=tracker)
     assert len(store.packs) == 1
     assert tracker.reused == size - PACK
-    assert same(xfs / "new", made / "plain")
+    assert same_files(xfs / "new", made / "plain")
     assert files(old) == before
     assert used(xfs) - empty < size // 2
-    # Each has its own from here on.
+    # A write to the old file does not affect the restored one.
     (old / table).write_bytes(b"\xaa" * (old / table).stat().st_size)
-    assert same(xfs / "new", made / "plain")
+    assert same_files(xfs / "new", made / "plain")

@@ -15,14 +15,14 @@ from matriarch.repository.spec import StoreSpec
 from tests.postgres.archive.archivebed import Archiver, archiving, done, wait
 from tests.postgres.backup.bed import KEY, ODD, Postgres, local, make_backup, s3_spec
 from tests.postgres.backup.commands import decrypt, matriarch
-from tests.postgres.backup.incrbed import Workload, checksums_are_right, content, incremental, summarizing
+from tests.postgres.backup.incrbed import Workload, assert_checksums_valid, content, incremental, summarizing
 from tests.postgres.backup.physbed import physical_backup, started
 
 PAIR = PrivateKey(bytes(range(7, 39)))
 
 
 def download(spec: StoreSpec, s3server: S3Server, folder: Path) -> Path:
-    """What `aws s3 sync` does."""
+    """Download the store, like `aws s3 sync`."""
     assert spec.s3 is not None
     client = s3server.client()
     for page in client.get_paginator("list_objects_v2").paginate(Bucket="backups", Prefix=f"{spec.s3.prefix}/"):
@@ -34,8 +34,10 @@ def download(spec: StoreSpec, s3server: S3Server, folder: Path) -> Path:
 
 
 @pytest.mark.timeout(420)
-def test_a_store_becomes_servers_again(tools: Path, short_folder: Path, tmp_path: Path, s3server: S3Server) -> None:
-    """Logical for a key, physical for a public key, and an archive that goes on after it."""
+def test_decryptor_restores_backups_and_archived_wal(
+    tools: Path, short_folder: Path, tmp_path: Path, s3server: S3Server
+) -> None:
+    """The logical backup uses a symmetric key and the physical one a public key. The archive continues after both."""
     from matriarch.repository.stores.factory import open_store
     from tests.postgres.backup.bed import fill
 
@@ -57,18 +59,18 @@ def test_a_store_becomes_servers_again(tools: Path, short_folder: Path, tmp_path
         server.sql("SELECT pg_switch_wal()")
         last = server.sql("SELECT pg_walfile_name(pg_current_wal_lsn() - 16777216)")[0][0]
         wait(lambda: last in done(server), f"{last} is archived")
-        wanted = {name: server.dump(name) for name in ("app", ODD)}
+        expected = {name: server.dump(name) for name in ("app", ODD)}
     finally:
         server.stop(signal.SIGQUIT)
         archiver.stop()
-    here = download(spec, s3server, tmp_path / "store")
+    store_folder = download(spec, s3server, tmp_path / "store")
     (tmp_path / "key").write_text(KEY.secret.hex())
     (tmp_path / "private").write_text(PAIR.text)
     (tmp_path / "public").write_text(PAIR.public.text)
 
-    assert "authentic" in decrypt("list", tmp_path / "key", here)
-    decrypt("backup", tmp_path / "key", here, tmp_path / "sql", "--id", logical.body.id)
-    assert "public key" in decrypt("backup", tmp_path / "public", here, tmp_path / "no", fails=True)
+    assert "authentic" in decrypt("list", tmp_path / "key", store_folder)
+    decrypt("backup", tmp_path / "key", store_folder, tmp_path / "sql", "--id", logical.body.id)
+    assert "public key" in decrypt("backup", tmp_path / "public", store_folder, tmp_path / "no", fails=True)
     target = Postgres(short_folder / "alone-l").create()
     try:
         where = f"host={target.folder} user=postgres dbname=postgres"
@@ -76,26 +78,26 @@ def test_a_store_becomes_servers_again(tools: Path, short_folder: Path, tmp_path
         subprocess.run(
             ["psql", "-X", "-q", "-v", "ON_ERROR_STOP=1", "-d", where, "-f", script], check=True, capture_output=True
         )
-        assert {name: target.dump(name) for name in wanted} == wanted
+        assert {name: target.dump(name) for name in expected} == expected
     finally:
         target.stop(signal.SIGQUIT)
 
-    decrypt("wal", tmp_path / "key", here, short_folder / "alone-w")
+    decrypt("wal", tmp_path / "key", store_folder, short_folder / "alone-w")
     for number, more in enumerate(((), ("--wal", short_folder / "alone-w"))):
         folder = short_folder / f"alone-{number}"
-        decrypt("backup", tmp_path / "private", here, folder / "data", "--id", physical.body.id, *more)
+        decrypt("backup", tmp_path / "private", store_folder, folder / "data", "--id", physical.body.id, *more)
         copy = started(folder)
         try:
             later = copy.sql("SELECT to_regclass('later') IS NOT NULL")[0][0]
             assert later == bool(more)
             copy.sql("INSERT INTO shop.cache SELECT generate_series(1, 10)", database="app")  # unlogged
-            assert {name: copy.dump(name) for name in wanted} == wanted
+            assert {name: copy.dump(name) for name in expected} == expected
         finally:
             copy.stop(signal.SIGQUIT)
 
 
 @pytest.mark.timeout(300)
-def test_what_it_refuses_and_that_it_leaves_nothing(source: Postgres, tmp_path: Path) -> None:
+def test_decryptor_rejects_damage_and_leaves_no_files(source: Postgres, tmp_path: Path) -> None:
     folder = tmp_path / "store"
     made = physical_backup(local(folder), source)
     (tmp_path / "key").write_bytes(KEY.secret)
@@ -122,10 +124,10 @@ def test_what_it_refuses_and_that_it_leaves_nothing(source: Postgres, tmp_path: 
 
 
 @pytest.mark.timeout(420)
-def test_increments_come_back_as_by_the_command(tools: Path, short_folder: Path, tmp_path: Path) -> None:
-    """A chain of three: each increment to the byte as `matriarch restore` makes it, the newest by default."""
+def test_increments_are_restored_exactly_as_by_the_cli(tools: Path, short_folder: Path, tmp_path: Path) -> None:
+    """In a chain of three, each increment matches `matriarch restore` byte for byte. The default is the newest."""
     store = local(tmp_path / "store")
-    here = tmp_path / "store"
+    store_folder = tmp_path / "store"
     (tmp_path / "key").write_bytes(KEY.secret)
     server = Postgres(short_folder / "chain").create()
     try:
@@ -136,36 +138,38 @@ def test_increments_come_back_as_by_the_command(tools: Path, short_folder: Path,
         made = [incremental(store, server)[0]]
         for number in (1, 2):
             work.steps(12)
-            opened, own = incremental(store, server)
-            assert (own.type, own.increments) == ("incremental", number)
+            opened, lineage = incremental(store, server)
+            assert (lineage.type, lineage.increments) == ("incremental", number)
             made.append(opened)
-        told = content(server)
+        expected = content(server)
     finally:
         server.stop()
-    assert decrypt("verify", tmp_path / "key", here).count(", well") == 4  # and the archive
+    assert decrypt("verify", tmp_path / "key", store_folder).count(", well") == 4  # three backups and the archive
     for number, which in ((1, ("--id", made[1].body.id)), (2, ())):
         ours = short_folder / f"chain-{number}"
         theirs = tmp_path / f"command-{number}"
-        decrypt("backup", tmp_path / "key", here, ours / "data", *which)
-        matriarch("restore", "--store", str(here), "--backup", made[number].body.id, "--to-directory", str(theirs))
+        decrypt("backup", tmp_path / "key", store_folder, ours / "data", *which)
+        matriarch(
+            "restore", "--store", str(store_folder), "--backup", made[number].body.id, "--to-directory", str(theirs)
+        )
         assert files(ours / "data") == files(theirs)
     copy = started(ours)
     try:
-        assert content(copy) == told
+        assert content(copy) == expected
     finally:
         copy.stop()
-    checksums_are_right(ours / "data")
+    assert_checksums_valid(ours / "data")
 
-    manifest = here / made[1].manifest.key
+    manifest = store_folder / made[1].manifest.key
     manifest.rename(tmp_path / "taken")
     assert f"depends on backup {made[1].body.id}, whose manifest is missing" in decrypt(
-        "backup", tmp_path / "key", here, tmp_path / "no", fails=True
+        "backup", tmp_path / "key", store_folder, tmp_path / "no", fails=True
     )
-    assert "whose manifest is missing" in decrypt("verify", tmp_path / "key", here, fails=True)
+    assert "whose manifest is missing" in decrypt("verify", tmp_path / "key", store_folder, fails=True)
 
 
 def files(data: Path) -> dict[str, tuple[int, int, bytes]]:
-    """Mode, time and digest of each; of the two that say who wrote them only what PostgreSQL reads."""
+    """Return each file's mode, time and digest. Comments are ignored in the two files that name their generator."""
     found = {}
     for path in data.rglob("*"):
         text = path.read_bytes() if path.is_file() else b""

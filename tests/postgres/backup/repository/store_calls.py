@@ -9,7 +9,7 @@ from matriarch.repository.stores.base import ObjectExists
 from matriarch.repository.stores.s3 import S3
 
 SMALL = b"small " * 100
-BIG = bytes(range(256)) * (11 << 12)  # 11 MiB: three parts of the size that is set below
+BIG = bytes(range(256)) * (11 << 12)  # 11 MiB: three parts of the size that the tests set
 
 
 def put(store: S3) -> str:
@@ -40,7 +40,7 @@ def read(store: S3) -> bytes:
         return b"".join(pieces)
 
 
-def give_up(store: S3) -> None:
+def abort_upload(store: S3) -> None:
     uploading = store.upload("new", estimate=0)
     uploading.write(BIG)
     uploading.abort()

@@ -1,4 +1,4 @@
-"""A machine whose clock is not the store's."""
+"""Backups on a machine whose clock differs from the store's."""
 
 from __future__ import annotations
 
@@ -16,24 +16,24 @@ from tests.postgres.backup.bed import Postgres, make_backup
 from tests.postgres.backup.physbed import physical_backup
 
 
-class Elsewhere(LocalDirectory):
-    """A store with a clock of its own."""
+class SkewedStore(LocalDirectory):
+    """A store whose clock is offset by `skew`."""
 
-    off = timedelta()
+    skew = timedelta()
 
     def now(self) -> datetime:
-        return datetime.now(UTC) + self.off
+        return datetime.now(UTC) + self.skew
 
 
 @pytest.mark.parametrize("back_up", [make_backup, physical_backup])
-def test_a_wrong_clock_is_said_and_one_that_is_far_off_refused(source: Postgres, tmp_path: Path, back_up: Any) -> None:
-    store = Elsewhere(LocalStore(path=str(tmp_path)))
+def test_small_clock_skew_warns_and_large_skew_is_refused(source: Postgres, tmp_path: Path, back_up: Any) -> None:
+    store = SkewedStore(LocalStore(path=str(tmp_path)))
     for minutes in (-16, 16):
-        store.off = timedelta(minutes=minutes)
+        store.skew = timedelta(minutes=minutes)
         with pytest.raises(Refused, match="clock of this machine") as error:
             back_up(store, source)
         assert error.value.reason == Reason.CLOCK_SKEWED
         assert list(tmp_path.iterdir()) == []
     for minutes, warned in ((-14, True), (6, True), (4, False)):
-        store.off = timedelta(minutes=minutes)
+        store.skew = timedelta(minutes=minutes)
         assert any("clock of this machine" in w for w in back_up(store, source).body.warnings) == warned

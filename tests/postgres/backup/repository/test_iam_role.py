@@ -1,4 +1,4 @@
-"""A store without keys: boto3 asks for a role's, as a Pod of EKS does, and an S3 server takes them."""
+"""Without static keys, boto3 fetches an IAM role's credentials, as in an EKS Pod, and the S3 server accepts them."""
 
 from __future__ import annotations
 
@@ -27,8 +27,8 @@ def no_keys(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
 
 
 @pytest.fixture
-def asked(s3server: S3Server, monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Iterator[list[str]]:
-    """Who gives the role's keys, each for a minute: the tokens that it was asked with."""
+def received_tokens(s3server: S3Server, monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Iterator[list[str]]:
+    """Serve role credentials that expire after a minute, and record the token of each request."""
     tokens: list[str] = []
 
     class Agent(BaseHTTPRequestHandler):
@@ -37,7 +37,7 @@ def asked(s3server: S3Server, monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -
             keys = {
                 "AccessKeyId": s3server.access_key,
                 "SecretAccessKey": s3server.secret_key,
-                "Token": "",  # the server knows no sessions
+                "Token": "",  # the S3 server does not support session tokens
                 "Expiration": f"{datetime.now(UTC) + timedelta(minutes=1):%Y-%m-%dT%H:%M:%SZ}",
             }
             self.send_response(200)
@@ -61,21 +61,23 @@ def asked(s3server: S3Server, monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -
 
 
 def _store(server: S3Server, folder: Path) -> S3:
-    """As a Job is told; where a store names no Secret, nothing is mounted."""
+    """Open the store as a Job does. If the store names no Secret, the credentials folder is not mounted."""
     where = str(folder / "not-mounted")
     return S3(S3Store(bucket="backups", prefix=folder.name, endpoint=server.endpoint, credentials=where))
 
 
-def test_the_role_of_the_pod_is_used_and_renewed(s3server: S3Server, asked: list[str], tmp_path: Path) -> None:
+def test_the_role_of_the_pod_is_used_and_renewed(
+    s3server: S3Server, received_tokens: list[str], tmp_path: Path
+) -> None:
     store = _store(s3server, tmp_path)
     store.check()
     store.put("a", b"one", if_absent=True)
     assert store.get("a") == b"one"
-    assert set(asked) == {"of-the-pod"}
-    assert len(asked) >= 3, "keys that end were kept"
+    assert set(received_tokens) == {"of-the-pod"}
+    assert len(received_tokens) >= 3, "expiring credentials were not renewed"
 
 
-def test_without_a_role_it_is_said_what_is_missing(s3server: S3Server, tmp_path: Path) -> None:
+def test_missing_role_is_reported_with_a_hint(s3server: S3Server, tmp_path: Path) -> None:
     with pytest.raises(Refused, match="ServiceAccount an IAM role") as error:
         _store(s3server, tmp_path).check()
     assert error.value.reason == "CredentialsMissing"

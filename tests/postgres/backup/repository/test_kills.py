@@ -1,4 +1,4 @@
-"""A few of the kills that `python -m tests.postgres.backup.killing --kills 200` makes by the hundred."""
+"""A short version of `python -m tests.postgres.backup.killing --kills 200`."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from tests.postgres.backup import killing
 
 
 @pytest.mark.timeout(420)
-def test_sigkill_at_random_moments(tools: Path, s3server: S3Server) -> None:
+def test_backups_and_wal_survive_random_sigkills(tools: Path, s3server: S3Server) -> None:
     seed = int(os.environ.get("SEED", "0")) or random.randrange(1, 1 << 30)
     print("seed", seed)
     place = Path(tempfile.mkdtemp(prefix="k", dir="/tmp"))
@@ -25,10 +25,10 @@ def test_sigkill_at_random_moments(tools: Path, s3server: S3Server) -> None:
                 killing.kill_a_job(bed, method)
             for _ in range(2):
                 killing.kill_the_archiver(bed)
-            killing.restored(bed)
-        assert sum(n for what, n in bed.figures.items() if what.endswith(("killed", "before"))) == 7
-        assert bed.figures["logical restored"] >= 1
-        assert bed.figures["physical restored"] >= 1
-        assert bed.figures["WAL files compared"] >= 1
+            killing.restore_all(bed)
+        assert sum(n for what, n in bed.counts.items() if what.endswith(("killed", "before"))) == 7
+        assert bed.counts["logical restored"] >= 1
+        assert bed.counts["physical restored"] >= 1
+        assert bed.counts["WAL files compared"] >= 1
     finally:
         shutil.rmtree(place, ignore_errors=True)

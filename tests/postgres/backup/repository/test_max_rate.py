@@ -1,5 +1,4 @@
-"""A limit of bytes a second: kept by backups and restores of every kind, which are whole all the same and end at once
-when they are told to."""
+"""Every kind of backup and restore obeys its rate limit, stays correct, and still stops promptly on request."""
 
 from __future__ import annotations
 
@@ -35,7 +34,7 @@ FORMS = ("plain", "directory", "physical")
 
 @pytest.fixture(scope="module")
 def paced(source: Postgres) -> Iterator[str]:
-    """A database of 46 MiB, most of it in tables that are read apart from pg_dump."""
+    """A database of 46 MiB, mostly in large tables that are read without pg_dump."""
     source.sql("CREATE DATABASE paced")
     source.sql(
         "CREATE TABLE one AS SELECT i, repeat(md5(i::text), 28) AS w FROM generate_series(1, 27000) i",
@@ -48,11 +47,11 @@ def paced(source: Postgres) -> Iterator[str]:
 
 
 @pytest.fixture
-def where(s3server: S3Server, tmp_path: Path) -> StoreSpec:
+def store_spec(s3server: S3Server, tmp_path: Path) -> StoreSpec:
     return StoreSpec(s3=s3_spec(s3server, "backups", tmp_path / "credentials", prefix=tmp_path.name))
 
 
-def task_of(form: str, source: Postgres, where: StoreSpec, max_rate: int | None) -> JobSpec:
+def backup_spec(form: str, source: Postgres, store_spec: StoreSpec, max_rate: int | None) -> JobSpec:
     name = BackupName(datetime.now(UTC), names.new_id())
     task = BackupTask(name=f"{name}.sql.gz.enc", databases=("paced",))
     if form == "directory":
@@ -61,63 +60,63 @@ def task_of(form: str, source: Postgres, where: StoreSpec, max_rate: int | None)
         task = BackupTask(name=str(name), method="physical", pgdata=str(source.folder / "data"))
     server = ServerSpec(hosts=(str(source.folder),), tls=None, user="postgres")
     return JobSpec(
-        task="backup", cluster=CLUSTER, store=where, keys=("k",), server=server, backup=task, max_rate=max_rate
+        task="backup", cluster=CLUSTER, store=store_spec, keys=("k",), server=server, backup=task, max_rate=max_rate
     )
 
 
-def begin(spec: JobSpec, folder: Path) -> subprocess.Popen[bytes]:
+def start_job(spec: JobSpec, folder: Path) -> subprocess.Popen[bytes]:
     return subprocess.Popen(
         [sys.executable, "-m", "matriarch.backup.job"], env=job_environment(spec, folder), stdout=subprocess.DEVNULL
     )
 
 
 def run(spec: JobSpec, folder: Path) -> tuple[Result, float]:
-    """What the Job says, and how long it took."""
+    """Run the Job, and return its result and duration."""
     began = time.monotonic()
-    code = begin(spec, folder).wait(200)
+    code = start_job(spec, folder).wait(200)
     result = Result.from_json((folder / "termination-log").read_text())
     assert code == Exit.OK, result.message
     return result, time.monotonic() - began
 
 
 @pytest.mark.parametrize("form", FORMS)
-def test_a_backup_and_its_restore_take_as_long_as_they_may(
-    source: Postgres, target: Postgres, short_folder: Path, tmp_path: Path, where: StoreSpec, paced: str, form: str
+def test_backup_and_restore_obey_the_rate_limit(
+    source: Postgres, target: Postgres, short_folder: Path, tmp_path: Path, store_spec: StoreSpec, paced: str, form: str
 ) -> None:
     rate = (24 if form == "physical" else 8) * MIB
-    _, without = run(task_of(form, source, where, None), tmp_path)
-    limited, took = run(task_of(form, source, where, rate), tmp_path)
+    _, unlimited = run(backup_spec(form, source, store_spec, None), tmp_path)
+    limited, took = run(backup_spec(form, source, store_spec, rate), tmp_path)
     assert limited.backup is not None
     size = limited.backup.size
     made = limited.backup.id
     assert size > 45 * MIB
-    assert size / rate - 1.5 < took < size / rate + without + 3.0, f"{without:.1f} s without a limit"
+    assert size / rate - 1.5 < took < size / rate + unlimited + 3.0, f"{unlimited:.1f} s without a limit"
 
     if form == "physical":
         began = time.monotonic()
-        server = laid_down(where, short_folder / "paced", made, rate)
+        server = restore_and_start(store_spec, short_folder / "paced", made, rate)
         assert time.monotonic() - began > size / rate - 1.5
         try:
             assert server.dump(paced) == source.dump(paced)
         finally:
             server.stop()
         return
-    _, took = run(restore_of(target, where, made, rate), tmp_path)
+    _, took = run(restore_spec(target, store_spec, made, rate), tmp_path)
     assert took > 2 * (size / rate - 1.5), "it is read twice: to check it, and to load it"
     assert sorted(target.dump(paced).splitlines()) == sorted(source.dump(paced).splitlines())
 
 
-def laid_down(where: StoreSpec, folder: Path, backup: str, rate: int) -> Postgres:
+def restore_and_start(store_spec: StoreSpec, folder: Path, backup: str, rate: int) -> Postgres:
     tracker = ProgressTracker(throttle=Throttle(rate, StopFlag().sleep))
-    physical_restore(open_store(where), folder / "data", backup=backup, tracker=tracker)
+    physical_restore(open_store(store_spec), folder / "data", backup=backup, tracker=tracker)
     return started(folder)
 
 
-def restore_of(target: Postgres, where: StoreSpec, backup: str, max_rate: int) -> JobSpec:
+def restore_spec(target: Postgres, store_spec: StoreSpec, backup: str, max_rate: int) -> JobSpec:
     return JobSpec(
         task="restore",
         cluster=CLUSTER,
-        store=where,
+        store=store_spec,
         keys=("k",),
         server=ServerSpec(hosts=(str(target.folder),), tls=None, user="postgres"),
         restore=RestoreTask(backup=backup, mode="new", restore_id="r"),
@@ -125,15 +124,15 @@ def restore_of(target: Postgres, where: StoreSpec, backup: str, max_rate: int) -
     )
 
 
-AT_ONCE = 15.0  # seconds, on any machine; a piece that is not broken off takes 30
+STOP_LIMIT = 15.0  # seconds, on any machine; the uninterrupted wait for one piece takes 30
 
 
-def told_to_stop(child: subprocess.Popen[bytes], until: Callable[[], bool]) -> float:
-    """In the middle, which `until` knows: how long it took to end."""
+def time_to_stop(child: subprocess.Popen[bytes], until: Callable[[], bool]) -> float:
+    """Send SIGTERM after `until` returns true, and return how long the Job takes to exit."""
     end = time.monotonic() + 60
     while not until():
-        assert child.poll() is None, "it was over before it was told to stop"
-        assert time.monotonic() < end, "the middle never came"
+        assert child.poll() is None, "the Job ended before the signal"
+        assert time.monotonic() < end, "the Job did not reach the point to stop it at"
         time.sleep(0.1)
     time.sleep(1.0)
     child.send_signal(signal.SIGTERM)
@@ -143,48 +142,48 @@ def told_to_stop(child: subprocess.Popen[bytes], until: Callable[[], bool]) -> f
 
 
 @pytest.mark.parametrize("form", FORMS)
-def test_a_slow_backup_that_is_told_to_stop_ends_at_once(
-    source: Postgres, tmp_path: Path, where: StoreSpec, paced: str, form: str
+def test_throttled_backup_stops_promptly(
+    source: Postgres, tmp_path: Path, store_spec: StoreSpec, paced: str, form: str
 ) -> None:
-    store = open_store(where)
-    child = begin(task_of(form, source, where, MIB // 32), tmp_path)  # half a minute for each piece
-    assert told_to_stop(child, lambda: any(store.list("running"))) < AT_ONCE
+    store = open_store(store_spec)
+    child = start_job(backup_spec(form, source, store_spec, MIB // 32), tmp_path)  # half a minute for each piece
+    assert time_to_stop(child, lambda: any(store.list("running"))) < STOP_LIMIT
     assert keys_in(store, "manifests", "logical", "physical", "running") == []
     held = "SELECT count(*) FROM pg_stat_activity WHERE application_name LIKE 'matriarch%'"
     assert source.sql(held) == [(0,)]
 
 
-def test_a_slow_restore_that_is_told_to_stop_ends_at_once(
-    source: Postgres, target: Postgres, tmp_path: Path, where: StoreSpec, paced: str
+def test_throttled_restore_stops_promptly(
+    source: Postgres, target: Postgres, tmp_path: Path, store_spec: StoreSpec, paced: str
 ) -> None:
-    made, _ = run(task_of("plain", source, where, None), tmp_path)
+    made, _ = run(backup_spec("plain", source, store_spec, None), tmp_path)
     assert made.backup is not None
     before = target.state()
-    child = begin(restore_of(target, where, made.backup.id, 8 * MIB), tmp_path)
-    assert told_to_stop(child, lambda: len(target.databases()) > 1) < AT_ONCE, "while it loads"
+    child = start_job(restore_spec(target, store_spec, made.backup.id, 8 * MIB), tmp_path)
+    assert time_to_stop(child, lambda: len(target.databases()) > 1) < STOP_LIMIT, "the load stopped too slowly"
     assert target.state() == before
 
 
-def test_a_server_that_ends_idle_sessions_ends_no_slow_restore(
-    source: Postgres, target: Postgres, tmp_path: Path, where: StoreSpec, paced: str
+def test_throttled_restore_survives_idle_session_timeout(
+    source: Postgres, target: Postgres, tmp_path: Path, store_spec: StoreSpec, paced: str
 ) -> None:
-    """The session that holds the target's lock says nothing while the backup is checked and loaded."""
-    made, _ = run(task_of("plain", source, where, None), tmp_path)
+    """The session that holds the target's lock is idle while the backup is checked and loaded."""
+    made, _ = run(backup_spec("plain", source, store_spec, None), tmp_path)
     assert made.backup is not None
     target.sql("ALTER SYSTEM SET idle_session_timeout = '1s'", "SELECT pg_reload_conf()")
     try:
-        run(restore_of(target, where, made.backup.id, 24 * MIB), tmp_path)
+        run(restore_spec(target, store_spec, made.backup.id, 24 * MIB), tmp_path)
     finally:
         target.sql("ALTER SYSTEM RESET idle_session_timeout", "SELECT pg_reload_conf()")
 
 
 @pytest.mark.parametrize("form", ["plain", "directory"])
-def test_a_pause_of_ours_is_no_silence_of_the_server(
-    source: Postgres, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, every_table_apart: None, form: str
+def test_throttling_is_not_mistaken_for_a_stalled_server(
+    source: Postgres, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, all_tables_large: None, form: str
 ) -> None:
-    """Each piece waits for longer than a server may be silent."""
+    """The pause for each piece is longer than the stall timeout."""
     monkeypatch.setattr(copy_reader, "STALL", 1.5)
-    monkeypatch.setattr(copy_reader, "_ENOUGH", 1)  # each look at the clock comes after such a pause
+    monkeypatch.setattr(copy_reader, "_ENOUGH", 1)  # so that every stall check follows such a pause
     source.sql("CREATE DATABASE slow")
     try:
         for table in ("a", "b"):

@@ -38,7 +38,7 @@ def locked(s3server: S3Server, tmp_path: Path) -> S3Store:
     return replace(spec, lock=ObjectLock(mode="GOVERNANCE", days=3))
 
 
-def _until(server: S3Server, spec: S3Store, key: str) -> tuple[str, timedelta] | None:
+def _retention(server: S3Server, spec: S3Store, key: str) -> tuple[str, timedelta] | None:
     try:
         found = server.client().get_object_retention(Bucket=spec.bucket, Key=f"{spec.prefix}/{key}")["Retention"]
     except ClientError:
@@ -47,7 +47,7 @@ def _until(server: S3Server, spec: S3Store, key: str) -> tuple[str, timedelta] |
 
 
 @pytest.mark.parametrize("mode", ["GOVERNANCE", "COMPLIANCE"])
-def test_what_is_written_for_good_is_locked_and_markers_are_not(
+def test_permanent_objects_are_locked_and_markers_are_not(
     s3server: S3Server, locked: S3Store, mode: Literal["GOVERNANCE", "COMPLIANCE"], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(s3, "PART", 5 << 20)
@@ -59,14 +59,14 @@ def test_what_is_written_for_good_is_locked_and_markers_are_not(
     upload.write(b"p" * (11 << 20))
     upload.finish()
     for key in ("manifests/1.json", "physical/x/0001.pack"):
-        found = _until(s3server, locked, key)
+        found = _retention(s3server, locked, key)
         assert found is not None
         assert found[0] == mode
         assert timedelta(days=2, hours=23) < found[1] <= timedelta(days=3)
-    assert _until(s3server, locked, "running/x.json") is None
+    assert _retention(s3server, locked, "running/x.json") is None
     with pytest.raises(ObjectExists):
         store.put("manifests/1.json", b"other", if_absent=True)
-    # A deletion hides it; nobody takes the data away, not even the owner of the bucket.
+    # A deletion only hides the object. Not even the bucket's owner can remove the locked version.
     version = s3server.client().head_object(Bucket="locked", Key=f"{locked.prefix}/manifests/1.json")["VersionId"]
     store.delete("manifests/1.json")
     assert store.get("manifests/1.json") is None
@@ -83,7 +83,7 @@ def test_a_bucket_without_lock_is_refused_before_anything_is_written(s3server: S
     S3(spec).check()
 
 
-def test_the_identity_that_writes_needs_no_right_to_delete(
+def test_writer_needs_no_delete_permission(
     s3server: S3Server, locked: S3Store, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(s3, "PART", 5 << 20)
@@ -110,7 +110,7 @@ def test_the_identity_that_writes_needs_no_right_to_delete(
     assert store.get("owner.json") == b"{}"
 
 
-def _as(server: S3Server, spec: S3Store, folder: Path, *actions: str) -> S3:
+def _store_allowed_to(server: S3Server, spec: S3Store, folder: Path, *actions: str) -> S3:
     access, secret = server.user(spec.bucket, *actions)
     folder.mkdir()
     (folder / "access-key").write_text(access)
@@ -121,7 +121,7 @@ def _as(server: S3Server, spec: S3Store, folder: Path, *actions: str) -> S3:
 def test_whole_backups_are_made_and_verified_by_an_identity_that_cannot_delete(
     source: Postgres, s3server: S3Server, locked: S3Store, tmp_path: Path
 ) -> None:
-    writer = _as(s3server, locked, tmp_path / "writer", *WRITES[:6])
+    writer = _store_allowed_to(s3server, locked, tmp_path / "writer", *WRITES[:6])
     made = [make_backup(writer, source), physical_backup(writer, source)]
     assert [m.body.sequence for m in made] == [1, 2]
     loader.check_object(writer, made[0], ProgressTracker(), StopFlag())
@@ -129,14 +129,14 @@ def test_whole_backups_are_made_and_verified_by_an_identity_that_cannot_delete(
     data = [e.key for f in ("logical", "physical", "manifests", "keys") for e in writer.list(f)]
     assert len(data) >= 5
     for key in ("owner.json", *data):
-        assert _until(s3server, locked, key) is not None, key
-    # Their markers stay behind, and the identity that deletes takes them with what dead backups left.
+        assert _retention(s3server, locked, key) is not None, key
+    # The backups' markers remain. The identity that can delete sweeps them with the leftovers of failed backups.
     markers = [e.key for e in writer.list("running")]
-    tried = [key for key in markers if key.startswith("running/claim-")]  # goes once it is as old as a dead one's
-    assert (len(markers), len(tried)) == (3, 1)
-    deleter = _as(s3server, locked, tmp_path / "deleter", *WRITES, "s3:DeleteObject")
+    claim_markers = [key for key in markers if key.startswith("running/claim-")]  # swept only once it is stale
+    assert (len(markers), len(claim_markers)) == (3, 1)
+    deleter = _store_allowed_to(s3server, locked, tmp_path / "deleter", *WRITES, "s3:DeleteObject")
     catalog.sweep(deleter)
-    assert [e.key for e in writer.list("running")] == tried
+    assert [e.key for e in writer.list("running")] == claim_markers
     system = made[0].body.origin.system_identifier
     done = expire.retain(deleter, (KEY,), Retention(count=1), system)
     assert done.deleted == (made[0].body.id,)
@@ -162,8 +162,8 @@ def versioned(s3server: S3Server, tmp_path: Path) -> S3Store:
 
 
 def _next_second(store: Store) -> datetime:
-    """A moment by the store's clock that lies between what was done and what is to come: versions tell seconds."""
-    time.sleep(2.2)  # a server may tell the time of up to a second ago: fasthttp writes it down once a second
+    """Return a store time that separates earlier writes from later ones. Version timestamps have whole seconds."""
+    time.sleep(2.2)  # the server's clock may lag by a second, because fasthttp refreshes it once per second
     moment = store.now()
     time.sleep(1.1)
     return moment
@@ -180,22 +180,26 @@ def test_an_earlier_state_is_read_as_if_nothing_had_happened_since(versioned: S3
     store.delete("manifests/2")
     store.put("manifests/3", b"three")
     store.put("manifests/gone", b"again")
-    was = open_store(StoreSpec(s3=replace(versioned, as_of=before.isoformat())))
-    was.check()
-    assert [(e.key, e.size) for e in was.list("manifests")] == [("manifests/1", 3), ("manifests/2", 3)]
-    assert [was.get(f"manifests/{n}") for n in ("1", "2", "3", "gone")] == [b"one", b"two", None, None]
-    assert (was.size("manifests/2"), was.size("manifests/3")) == (3, None)
-    with was.read("manifests/2") as pieces:
+    earlier_view = open_store(StoreSpec(s3=replace(versioned, as_of=before.isoformat())))
+    earlier_view.check()
+    assert [(e.key, e.size) for e in earlier_view.list("manifests")] == [("manifests/1", 3), ("manifests/2", 3)]
+    assert [earlier_view.get(f"manifests/{n}") for n in ("1", "2", "3", "gone")] == [b"one", b"two", None, None]
+    assert (earlier_view.size("manifests/2"), earlier_view.size("manifests/3")) == (3, None)
+    with earlier_view.read("manifests/2") as pieces:
         assert b"".join(pieces) == b"two"
-    with pytest.raises(Corrupt), was.read("manifests/3") as pieces:
+    with pytest.raises(Corrupt), earlier_view.read("manifests/3") as pieces:
         next(pieces)
-    for change in (lambda: was.put("a", b""), lambda: was.delete("manifests/1"), lambda: was.upload("a", estimate=1)):
+    for change in (
+        lambda: earlier_view.put("a", b""),
+        lambda: earlier_view.delete("manifests/1"),
+        lambda: earlier_view.upload("a", estimate=1),
+    ):
         with pytest.raises(Refused, match="is a read-only view"):
             change()
     assert [e.key for e in store.list("manifests")] == ["manifests/1", "manifests/3", "manifests/gone"]
 
 
-def test_a_bucket_without_versions_and_a_time_that_is_none(versioned: S3Store, s3server: S3Server) -> None:
+def test_as_of_needs_a_versioned_bucket_and_a_valid_time(versioned: S3Store, s3server: S3Server) -> None:
     with pytest.raises(Refused) as error:
         open_store(StoreSpec(s3=replace(versioned, bucket="backups", as_of="2026-03-01T14:05:00Z"))).check()
     assert error.value.reason == "NotVersioned"
@@ -204,7 +208,7 @@ def test_a_bucket_without_versions_and_a_time_that_is_none(versioned: S3Store, s
             open_store(StoreSpec(s3=replace(versioned, as_of=text)))
 
 
-def test_the_command_line_names_the_moment_behind_the_store() -> None:
+def test_store_url_accepts_an_as_of_parameter() -> None:
     found = parse_store("s3://b/p/q?as-of=2026-03-01T14:05:00+01:00", None).s3
     assert found is not None
     assert (found.bucket, found.prefix, found.as_of) == ("b", "p/q", "2026-03-01T14:05:00+01:00")

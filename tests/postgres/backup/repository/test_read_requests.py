@@ -47,7 +47,7 @@ def test_requests_per_read(kind: str, size: int, on_azure: list[int], store: Sto
         lambda: store.get("big") == data,
         lambda: read(store) == data,
     ):
-        proxy.calm()
+        proxy.clear_faults()
         assert is_correct()
         counts.append(len(proxy.seen))
     assert counts == (on_azure if kind == "azure" else [1, 1, 1])

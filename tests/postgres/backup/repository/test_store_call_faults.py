@@ -1,7 +1,7 @@
-"""Each call of a store on a real S3 server, with each fault at each of its requests: nothing of it is seen outside.
+"""Each store call on a real S3 server, with each fault at each of its requests.
 
-What a call does is known from a run without faults. A fault that passes must leave the very same result and the very
-same objects; one that stays must be named, and a refusal must be named at once.
+A run without faults is the reference. A transient fault must give the same result and the same objects. A lasting
+fault must be reported, and a denial must be reported without a retry.
 """
 
 from __future__ import annotations
@@ -20,9 +20,9 @@ from matriarch.repository.stores import s3
 from matriarch.repository.stores.s3 import S3
 from tests.postgres.backup import faultproxy
 from tests.postgres.backup.bed import s3_spec
-from tests.postgres.backup.faultbed import Hasty, Place, count, proxy, rounds
-from tests.postgres.backup.faultproxy import PASSING, Fault, FaultProxy, Request
-from tests.postgres.backup.repository.store_calls import BIG, CALLS, SMALL, give_up, upload
+from tests.postgres.backup.faultbed import FastRetries, Place, count, proxy, rounds
+from tests.postgres.backup.faultproxy import TRANSIENT, Fault, FaultProxy, Request
+from tests.postgres.backup.repository.store_calls import BIG, CALLS, SMALL, abort_upload, upload
 
 __all__ = ["proxy"]
 
@@ -32,8 +32,8 @@ def origin(s3server: S3Server, tmp_path_factory: pytest.TempPathFactory) -> Plac
     folder = tmp_path_factory.mktemp("calls")
     with faultproxy.before(s3server) as unused:
         found = Place(unused, s3server, folder, folder.name)
-    found.straight.put("there", SMALL)
-    found.straight.put("big", BIG[: 3 << 20])
+    found.direct.put("there", SMALL)
+    found.direct.put("big", BIG[: 3 << 20])
     return found
 
 
@@ -41,7 +41,7 @@ def origin(s3server: S3Server, tmp_path_factory: pytest.TempPathFactory) -> Plac
 def fresh(
     origin: Place, proxy: FaultProxy, s3server: S3Server, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> Callable[[], Place]:
-    """A place like `origin`, each time another one."""
+    """Each call copies `origin` to a new prefix."""
     monkeypatch.setattr(s3, "PART", 5 << 20)
     made: list[Place] = []
 
@@ -53,112 +53,112 @@ def fresh(
     return make
 
 
-def left(place: Place) -> dict[str, bytes]:
+def contents(place: Place) -> dict[str, bytes]:
     found = {}
     for key in place.content():
-        with place.straight.read(key) as pieces:
+        with place.direct.read(key) as pieces:
             found[key] = b"".join(pieces)
     return found
 
 
 @pytest.mark.parametrize("name", CALLS)
-def test_a_fault_that_passes_is_not_seen(name: str, fresh: Callable[[], Place]) -> None:
+def test_transient_fault_changes_no_result(name: str, fresh: Callable[[], Place]) -> None:
     call = CALLS[name]
     place = fresh()
-    wanted: list[Any] = []
-    requests = count(place, lambda: wanted.append(call(place.struck())))
-    objects = left(place)
+    expected: list[Any] = []
+    requests = count(place, lambda: expected.append(call(place.proxied())))
+    objects = contents(place)
     assert requests >= 1
-    for at, fault in rounds(requests, PASSING):
+    for at, fault in rounds(requests, TRANSIENT):
         place = fresh()
-        place.proxy.strike(at, fault)
-        got = call(place.struck())
-        assert len(place.proxy.struck) == 1, (at, fault)
-        place.proxy.calm()
-        assert got == wanted[0], (at, fault, place.proxy.struck)
-        assert left(place) == objects, (at, fault)
+        place.proxy.inject(at, fault)
+        got = call(place.proxied())
+        assert len(place.proxy.faulted) == 1, (at, fault)
+        place.proxy.clear_faults()
+        assert got == expected[0], (at, fault, place.proxy.faulted)
+        assert contents(place) == objects, (at, fault)
 
 
 @pytest.mark.parametrize("name", CALLS)
-def test_a_refusal_is_named(name: str, fresh: Callable[[], Place]) -> None:
+def test_denial_is_reported(name: str, fresh: Callable[[], Place]) -> None:
     call = CALLS[name]
     place = fresh()
-    before = left(place)
-    requests = count(place, lambda: call(place.struck()))
+    before = contents(place)
+    requests = count(place, lambda: call(place.proxied()))
     for at, fault in rounds(requests, (Fault.DENIED,)):
         place = fresh()
-        place.proxy.strike(at, fault)
+        place.proxy.inject(at, fault)
         if name == "upload in parts, taken" and at == requests:  # the abort, which is left to the sweeper
-            assert call(place.struck()) == "exists"
+            assert call(place.proxied()) == "exists"
         else:
             with pytest.raises(Refused) as error:
-                call(place.struck())
+                call(place.proxied())
             assert error.value.reason == "CredentialsRefused"
-        assert len(place.proxy.struck) == 1
-        assert left(place) == before, at
+        assert len(place.proxy.faulted) == 1
+        assert contents(place) == before, at
 
 
-@pytest.mark.parametrize("fault", [*PASSING], ids=lambda f: f.name)
+@pytest.mark.parametrize("fault", [*TRANSIENT], ids=lambda f: f.name)
 @pytest.mark.parametrize("name", ["get", "put if absent", "upload in parts", "read", "list", "delete"])
-def test_an_outage_that_stays_is_named(name: str, fault: Fault, fresh: Callable[[], Place]) -> None:
+def test_lasting_outage_is_reported(name: str, fault: Fault, fresh: Callable[[], Place]) -> None:
     if fault is Fault.CUT_HEAD and name in ("put if absent", "delete"):
-        pytest.skip("the status line alone says that this call is done, so an answer cut behind it is no fault")
+        pytest.skip("the status line alone confirms this call, so a response truncated after it is not a fault")
     place = fresh()
-    place.proxy.strike(1, fault, for_good=True)
+    place.proxy.inject(1, fault, persistent=True)
     with pytest.raises(Unavailable) as error:
-        CALLS[name](place.struck())
+        CALLS[name](place.proxied())
     assert error.value.reason == "StoreUnavailable"
-    assert place.straight.address in str(error.value)
-    assert len(place.proxy.struck) > 1  # it was tried again
+    assert place.direct.address in str(error.value)
+    assert len(place.proxy.faulted) > 1  # it was tried again
 
 
 @pytest.mark.parametrize("fault", [f for f in Fault if f is not Fault.STALLED], ids=lambda f: f.name)
-def test_giving_up_an_upload_never_fails(fault: Fault, fresh: Callable[[], Place]) -> None:
+def test_aborting_an_upload_never_fails(fault: Fault, fresh: Callable[[], Place]) -> None:
     place = fresh()
-    place.proxy.strike(1, fault, for_good=True, of=lambda r: r.method == "DELETE")
-    give_up(place.struck())
-    assert place.proxy.struck
-    assert place.straight.size("new") is None
-    place.proxy.strike(1, fault, of=lambda r: r.method == "DELETE")
-    for unfinished in place.straight.unfinished():
+    place.proxy.inject(1, fault, persistent=True, matching=lambda r: r.method == "DELETE")
+    abort_upload(place.proxied())
+    assert place.proxy.faulted
+    assert place.direct.size("new") is None
+    place.proxy.inject(1, fault, matching=lambda r: r.method == "DELETE")
+    for unfinished in place.direct.unfinished():
         if fault is Fault.DENIED:
             with pytest.raises(Refused):
-                place.struck().discard(unfinished)
-        place.struck().discard(unfinished)
-    assert list(place.straight.unfinished()) == []
+                place.proxied().discard(unfinished)
+        place.proxied().discard(unfinished)
+    assert list(place.direct.unfinished()) == []
 
 
 def completes(request: Request) -> bool:
     return request.method == "POST" and "uploadId" in request.target
 
 
-def test_completing_may_say_200_and_mean_an_error(fresh: Callable[[], Place]) -> None:
+def test_error_in_a_200_response_to_a_completion_is_detected(fresh: Callable[[], Place]) -> None:
     place = fresh()
-    place.proxy.strike(1, Fault.ERROR_IN_200, of=completes)
-    assert upload("new", BIG)(place.struck()) == "done"
-    assert (len(place.proxy.struck), left(place)["new"]) == (1, BIG)
-    place.proxy.strike(1, Fault.ERROR_IN_200, for_good=True, of=completes)
+    place.proxy.inject(1, Fault.ERROR_IN_200, matching=completes)
+    assert upload("new", BIG)(place.proxied()) == "done"
+    assert (len(place.proxy.faulted), contents(place)["new"]) == (1, BIG)
+    place.proxy.inject(1, Fault.ERROR_IN_200, persistent=True, matching=completes)
     with pytest.raises(Unavailable):
-        upload("other", BIG)(place.struck())
-    assert "other" not in left(place)
+        upload("other", BIG)(place.proxied())
+    assert "other" not in contents(place)
 
 
-def decides(request: Request) -> bool:
-    """The one request that makes an object, or does not."""
+def creates_object(request: Request) -> bool:
+    """Return whether this is the request that creates the object."""
     return completes(request) or (request.method == "PUT" and "partNumber" not in request.target)
 
 
-# Completing is repeatable by the protocol: a server may say that it is done, whatever lies there by then.
+# The protocol makes completion idempotent: a server may report success even if the object was replaced since.
 @pytest.mark.parametrize(
     ("data", "key"),
     [(SMALL, "new"), (SMALL, "there"), (BIG, "there")],
     ids=["one request", "one request, taken", "in parts, taken"],
 )
 @pytest.mark.parametrize("fault", [Fault.LATE_ERROR, Fault.LOST, Fault.STALLED], ids=lambda f: f.name)
-def test_somebody_elses_object_is_never_taken_for_our_own(
+def test_object_of_another_writer_is_not_mistaken_for_our_own(
     data: bytes, key: str, fault: Fault, fresh: Callable[[], Place], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Nobody said what became of the write, and before the next try another writer's object is in the place."""
+    """The outcome of the write is unknown, and another writer stores its object under the key before the retry."""
     place = fresh()
     other = data[::-1]  # of the same size
     pass_on = FaultProxy._pass_on
@@ -166,16 +166,16 @@ def test_somebody_elses_object_is_never_taken_for_our_own(
 
     def replaced(proxy: FaultProxy, request: bytes) -> bytes:
         answer = pass_on(proxy, request)
-        if proxy.struck and not done.is_set():
+        if proxy.faulted and not done.is_set():
             done.set()
-            place.straight.put(key, other)
+            place.direct.put(key, other)
         return answer
 
     monkeypatch.setattr(FaultProxy, "_pass_on", replaced)
-    place.proxy.strike(1, fault, of=decides)
-    assert upload(key, data)(place.struck()) == "exists"
+    place.proxy.inject(1, fault, matching=creates_object)
+    assert upload(key, data)(place.proxied()) == "exists"
     assert done.is_set()
-    assert left(place)[key] == other
+    assert contents(place)[key] == other
 
 
 @pytest.fixture(scope="module")
@@ -185,16 +185,18 @@ def tls_server(tmp_path_factory: pytest.TempPathFactory):  # type: ignore[no-unt
         yield server
 
 
-@pytest.mark.parametrize("fault", PASSING, ids=lambda f: f.name)
-def test_over_tls(fault: Fault, tls_server: S3Server, proxy: FaultProxy, tmp_path: Path) -> None:
+@pytest.mark.parametrize("fault", TRANSIENT, ids=lambda f: f.name)
+def test_tls_requests_are_retried_after_a_fault(
+    fault: Fault, tls_server: S3Server, proxy: FaultProxy, tmp_path: Path
+) -> None:
     with faultproxy.before(tls_server) as secured:
         spec = s3_spec(secured.server, "backups", tmp_path / "credentials", prefix=tmp_path.name)
         assert tls_server.ca_file is not None
         (tmp_path / "credentials" / "ca.crt").write_bytes(tls_server.ca_file.read_bytes())
-        store = S3(spec, Hasty())  # with all its patience: the first call also makes the client
-        secured.strike(1, fault)
+        store = S3(spec, FastRetries())  # the default outage limit, as the first call also creates the client
+        secured.inject(1, fault)
         store.put("new", SMALL, if_absent=True)
-        assert len(secured.struck) == 1
-        secured.strike(1, fault)
+        assert len(secured.faulted) == 1
+        secured.inject(1, fault)
         assert store.get("new") == SMALL
-        assert len(secured.struck) == 1
+        assert len(secured.faulted) == 1

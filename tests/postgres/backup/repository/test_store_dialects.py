@@ -81,18 +81,18 @@ def test_the_repeated_check_writes_nothing_and_survives_a_lost_response(s3server
     with faultproxy.before(s3server) as proxy:
         store = s3(proxy.server, "backups", tmp_path / "credentials", prefix=tmp_path.name)
         ownership.claim(store, None, "1", "now")
-        proxy.calm()
+        proxy.clear_faults()
         ownership.claim(store, None, "1", "later")
         assert [request.method for request in proxy.seen] == ["GET", "PUT"]
-        proxy.strike(1, Fault.LOST, of=lambda request: request.method == "PUT")
+        proxy.inject(1, Fault.LOST, matching=lambda request: request.method == "PUT")
         ownership.claim(store, None, "1", "later")
-        assert proxy.struck
+        assert proxy.faulted
         assert [entry.key for entry in store.list("")] == ["owner.json"]
 
 
 class CapitalizesHeaders(FaultProxy):
     def _pass_on(self, request):
-        if request.startswith(b"POST") and b"uploadId=" in request.partition(b"\r\n")[0] and self.struck:
+        if request.startswith(b"POST") and b"uploadId=" in request.partition(b"\r\n")[0] and self.faulted:
             self.completions = getattr(self, "completions", 0) + 1
             if self.completions > 1:
                 return error_response("404 Not Found", "NoSuchUpload")
@@ -102,7 +102,7 @@ class CapitalizesHeaders(FaultProxy):
 def test_a_completed_upload_is_recognized_by_capitalized_metadata(s3server, tmp_path):
     with faultproxy.before(s3server, CapitalizesHeaders) as proxy:
         store = s3(proxy.server, "backups", tmp_path / "credentials", prefix=tmp_path.name)
-        proxy.strike(1, Fault.LOST, of=lambda request: request.method == "POST" and "uploadId=" in request.target)
+        proxy.inject(1, Fault.LOST, matching=lambda request: request.method == "POST" and "uploadId=" in request.target)
         upload(store, "logical/big")
         assert proxy.completions == 2
         assert store.size("logical/big") == len(TWO_PARTS)

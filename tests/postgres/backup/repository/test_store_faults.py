@@ -1,7 +1,7 @@
-"""Whole operations over a real S3 server, with a fault at each of their requests.
+"""Whole operations on a real S3 server, with a fault at each of their requests.
 
-A fault that passes is not seen. Where one stays, or the store refuses, the operation says so in the product's words;
-what counts as a backup is then whole, what was good before is still there, and the next run brings it to its end.
+A transient fault has no visible effect. After a lasting fault or a denial, the operation fails with one of
+Matriarch's reasons. Every listed backup is then intact, earlier backups remain, and the next run completes the work.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ from matriarch.repository.stores.base import Store
 from matriarch.repository.stores.s3 import S3
 from tests.postgres.backup.bed import KEY, ROLES, Postgres, do_restore, make_backup
 from tests.postgres.backup.faultbed import Place, count, proxy, rounds
-from tests.postgres.backup.faultproxy import PASSING, Fault, FaultProxy
+from tests.postgres.backup.faultproxy import TRANSIENT, Fault, FaultProxy
 from tests.postgres.backup.physbed import physical_backup, physical_restore
 
 __all__ = ["proxy"]
@@ -53,10 +53,10 @@ def tiny(tools: Path, short_folder: Path) -> Iterator[Postgres]:
 
 @dataclass(frozen=True, slots=True)
 class Bed:
-    """Places with backups, which rounds copy, and the servers."""
+    """The source server, and prefixes with backups that each round copies."""
 
-    logical: Place  # three of them
-    physical: Place  # one
+    logical: Place  # has three backups
+    physical: Place  # has one backup
     tiny: Postgres
     folder: Path
 
@@ -67,14 +67,14 @@ def origins(tiny: Postgres, s3server: S3Server, tmp_path_factory: pytest.TempPat
     no_proxy = FaultProxy(s3server, 0)
     several = Place(no_proxy, s3server, folder, f"{folder.name}-l")
     for _ in range(3):
-        make_backup(several.straight, tiny)
+        make_backup(several.direct, tiny)
     one = Place(no_proxy, s3server, folder, f"{folder.name}-p")
-    physical_backup(one.straight, tiny)
+    physical_backup(one.direct, tiny)
     return Bed(several, one, tiny, folder)
 
 
 def verify(store: Store, *keys: Kek) -> list[str]:
-    """Ids of all that count as backups, each read in whole; the newest first."""
+    """Verify every listed backup in full, and return their IDs, newest first."""
     known = catalog.read_catalog(store)
     for broken in known.broken:
         raise broken.error
@@ -91,7 +91,7 @@ def verify(store: Store, *keys: Kek) -> list[str]:
 
 @dataclass
 class Round:
-    """One run of an operation in a place of its own, and what must be true after it."""
+    """One run of an operation under its own prefix, and the state that its check needs."""
 
     bed: Bed
     place: Place
@@ -114,14 +114,14 @@ def back_up_physically(r: Round, store: S3) -> None:
     assert names.is_attempt_of(made.manifest.name, r.name)
 
 
-def one_more(r: Round, ids: list[str], ended: bool) -> None:
+def check_backup_added(r: Round, ids: list[str], completed: bool) -> None:
     new = ids[: len(ids) - len(r.before)]
     assert ids[len(new) :] == r.before
-    assert len(new) == 1 if ended else len(new) <= 1
+    assert len(new) == 1 if completed else len(new) <= 1
     for backup_id in new:
-        assert backup_id.startswith(r.name.id)  # a physical one's goes on with its attempt's
-    for entry in (*r.place.straight.list("logical"), *r.place.straight.list("physical")):
-        # What an attempt left that could not reach the store any more: the sweeper's, by its marker.
+        assert backup_id.startswith(r.name.id)  # a physical backup's ID has a suffix for the attempt
+    for entry in (*r.place.direct.list("logical"), *r.place.direct.list("physical")):
+        # An attempt that lost the store may leave objects. The sweeper finds them by its marker.
         assert any(i in entry.key for i in (*r.before, r.name.id)), entry.key
 
 
@@ -131,32 +131,32 @@ def retain(r: Round, store: S3) -> None:
         raise Refused(done.frozen, reason=refusal(done.frozen))
 
 
-def only_the_newest(r: Round, ids: list[str], ended: bool) -> None:
+def check_newest_kept(r: Round, ids: list[str], completed: bool) -> None:
     assert ids[0] == r.before[0]
-    assert ids == r.before[:1] if ended else set(ids) <= set(r.before)
+    assert ids == r.before[:1] if completed else set(ids) <= set(r.before)
 
 
 def rotate(r: Round, store: S3) -> None:
     done = key_rotation.rotate(store, [KEY], NEW)
-    for holder in done:  # a backup that could not be done says why and stops no other
+    for holder in done:  # a backup that cannot be rotated reports an error, and the others continue
         if holder.error:
             raise Refused(holder.error, reason=refusal(holder.error))
     assert len(done) == len(r.before)
 
 
-def both_open(r: Round, ids: list[str], ended: bool) -> None:
+def check_both_keys_work(r: Round, ids: list[str], completed: bool) -> None:
     assert ids == r.before
-    if ended:
-        assert verify(r.place.straight, NEW) == ids
+    if completed:
+        assert verify(r.place.direct, NEW) == ids
 
 
 def restore(r: Round, store: S3) -> None:
     do_restore(store, r.target, amcheck=False, restore_id=r.name.id)
 
 
-def is_restored(r: Round, ids: list[str], ended: bool) -> None:
+def check_database_restored(r: Round, ids: list[str], completed: bool) -> None:
     assert ids == r.before
-    if ended:
+    if completed:
         assert r.target.dump("app") == r.bed.tiny.dump("app")
         r.target.sql('DROP DATABASE "app" WITH (FORCE)')
     else:
@@ -167,11 +167,11 @@ def restore_physically(r: Round, store: S3) -> None:
     physical_restore(store, r.folder / "data")
 
 
-def is_the_same(r: Round, ids: list[str], ended: bool) -> None:
+def check_files_restored(r: Round, ids: list[str], completed: bool) -> None:
     assert ids == r.before
-    if ended:
+    if completed:
         if not (good := r.bed.folder / "good").exists():
-            physical_restore(r.place.straight, good)
+            physical_restore(r.place.direct, good)
         files = [str(p.relative_to(good)) for p in good.rglob("*") if p.is_file()]
         assert len(files) > 100
         assert filecmp.cmpfiles(good, r.folder / "data", files, shallow=False)[1:] == ([], [])
@@ -180,26 +180,26 @@ def is_the_same(r: Round, ids: list[str], ended: bool) -> None:
         assert not (r.folder / "data").exists()
 
 
-def check_all(r: Round, store: S3) -> None:
+def verify_all(r: Round, store: S3) -> None:
     verify(store)
 
 
-def untouched(r: Round, ids: list[str], ended: bool) -> None:
+def check_unchanged(r: Round, ids: list[str], completed: bool) -> None:
     assert ids == r.before
 
 
 Work = Callable[[Round, S3], None]
 Check = Callable[[Round, list[str], bool], None]
 
-OPERATIONS: dict[str, tuple[Work, Check, int]] = {  # and how many rounds of the short test
-    "logical backup": (back_up, one_more, 14),
-    "physical backup": (back_up_physically, one_more, 4),
-    "expiry": (retain, only_the_newest, 20),
-    "rotation": (rotate, both_open, 14),
-    "restore": (restore, is_restored, 4),
-    "physical restore": (restore_physically, is_the_same, 3),
-    "verify": (check_all, untouched, 12),
-    "verify physical": (check_all, untouched, 4),
+OPERATIONS: dict[str, tuple[Work, Check, int]] = {  # the last value is the number of rounds in the short test
+    "logical backup": (back_up, check_backup_added, 14),
+    "physical backup": (back_up_physically, check_backup_added, 4),
+    "expiry": (retain, check_newest_kept, 20),
+    "rotation": (rotate, check_both_keys_work, 14),
+    "restore": (restore, check_database_restored, 4),
+    "physical restore": (restore_physically, check_files_restored, 3),
+    "verify": (verify_all, check_unchanged, 12),
+    "verify physical": (verify_all, check_unchanged, 4),
 }
 
 
@@ -214,8 +214,9 @@ def new_round(
         place = origin.copied(f"{tmp_path.name}-{len(made)}")
         place.proxy = proxy
         made.append(place)
-        before = [m.body.id for m in catalog.read_catalog(place.straight).manifests]
-        name = names.parse(str(BackupName(datetime.now(UTC), names.new_id())))  # as a task has it, in milliseconds
+        before = [m.body.id for m in catalog.read_catalog(place.direct).manifests]
+        # Truncated to milliseconds, as in a task.
+        name = names.parse(str(BackupName(datetime.now(UTC), names.new_id())))
         assert name is not None
         folder = tmp_path / str(len(made))
         folder.mkdir()
@@ -224,80 +225,80 @@ def new_round(
     return make
 
 
-def once(operation: str, new_round: Callable[[str], Round]) -> int:
-    """The requests of a run without any fault, which has to be good."""
+def run_without_faults(operation: str, new_round: Callable[[str], Round]) -> int:
+    """Run and check the operation, and return the number of its requests."""
     work, check, _ = OPERATIONS[operation]
     good = new_round(operation)
-    requests = count(good.place, lambda: work(good, good.place.struck()))
-    check(good, verify(good.place.straight), True)
+    requests = count(good.place, lambda: work(good, good.place.proxied()))
+    check(good, verify(good.place.direct), True)
     print(f"{operation}: {requests} requests")
     return requests
 
 
-def passing(operation: str, new_round: Callable[[str], Round], share: int | None) -> None:
+def run_with_transient_faults(operation: str, new_round: Callable[[str], Round], share: int | None) -> None:
     work, check, _ = OPERATIONS[operation]
-    struck = 0
-    for at, fault in rounds(once(operation, new_round), PASSING, share):
+    faulted = 0
+    for at, fault in rounds(run_without_faults(operation, new_round), TRANSIENT, share):
         r = new_round(operation)
-        r.place.proxy.strike(at, fault)
+        r.place.proxy.inject(at, fault)
         try:
-            work(r, r.place.struck())
+            work(r, r.place.proxied())
         except Exception as error:
-            raise AssertionError(f"request {at} ({r.place.proxy.struck}) of {operation}: {fault}") from error
-        struck += len(r.place.proxy.struck)
-        hit = [str(s) for s in r.place.proxy.struck]
-        r.place.proxy.calm()
+            raise AssertionError(f"request {at} ({r.place.proxy.faulted}) of {operation}: {fault}") from error
+        faulted += len(r.place.proxy.faulted)
+        hit = [str(s) for s in r.place.proxy.faulted]
+        r.place.proxy.clear_faults()
         print(at, fault.name, *hit)
-        check(r, verify(r.place.straight), True)
-    assert struck >= 1
+        check(r, verify(r.place.direct), True)
+    assert faulted >= 1
 
 
-def staying(operation: str, new_round: Callable[[str], Round], share: int | None) -> None:
+def run_with_lasting_faults(operation: str, new_round: Callable[[str], Round], share: int | None) -> None:
     work, check, _ = OPERATIONS[operation]
     faults = (Fault.DENIED, Fault.SLOW_DOWN, Fault.RESET, Fault.LOST)
-    for at, fault in rounds(once(operation, new_round), faults, share):
+    for at, fault in rounds(run_without_faults(operation, new_round), faults, share):
         r = new_round(operation)
-        r.place.proxy.strike(at, fault, for_good=fault is not Fault.DENIED)
-        ended = True
-        why = None
+        r.place.proxy.inject(at, fault, persistent=fault is not Fault.DENIED)
+        completed = True
+        reason = None
         try:
-            work(r, r.place.struck())
+            work(r, r.place.proxied())
         except MatriarchError as error:
-            ended = False
-            why = getattr(error, "reason", "")
+            completed = False
+            reason = getattr(error, "reason", "")
         allowed = (None, "CredentialsRefused" if fault is Fault.DENIED else "StoreUnavailable")
-        assert why in allowed, (at, fault, r.place.proxy.struck)
-        hit = [str(s) for s in r.place.proxy.struck]
-        r.place.proxy.calm()
-        print(at, fault.name, ended, *hit[:1])
-        check(r, verify(r.place.straight), ended)
-        if not ended or "backup" in operation:  # the next try, of the same name; what is complete is only reported
-            work(r, r.place.struck())
-            check(r, verify(r.place.straight), True)
+        assert reason in allowed, (at, fault, r.place.proxy.faulted)
+        hit = [str(s) for s in r.place.proxy.faulted]
+        r.place.proxy.clear_faults()
+        print(at, fault.name, completed, *hit[:1])
+        check(r, verify(r.place.direct), completed)
+        if not completed or "backup" in operation:  # retry under the same name; a complete backup is only reported
+            work(r, r.place.proxied())
+            check(r, verify(r.place.direct), True)
 
 
 @pytest.mark.parametrize("operation", OPERATIONS)
-def test_a_fault_that_passes(operation: str, new_round: Callable[[str], Round]) -> None:
-    passing(operation, new_round, OPERATIONS[operation][2])
+def test_operation_survives_a_transient_fault(operation: str, new_round: Callable[[str], Round]) -> None:
+    run_with_transient_faults(operation, new_round, OPERATIONS[operation][2])
 
 
 @pytest.mark.parametrize("operation", OPERATIONS)
-def test_a_fault_that_stays(operation: str, new_round: Callable[[str], Round]) -> None:
-    staying(operation, new_round, -(-OPERATIONS[operation][2] // 2))
+def test_operation_fails_cleanly_on_a_lasting_fault(operation: str, new_round: Callable[[str], Round]) -> None:
+    run_with_lasting_faults(operation, new_round, -(-OPERATIONS[operation][2] // 2))
 
 
 @pytest.mark.timeout(3600)
 @pytest.mark.parametrize("operation", OPERATIONS)
 def test_every_fault_at_every_request(operation: str, new_round: Callable[[str], Round]) -> None:
-    passing(operation, new_round, None)
-    staying(operation, new_round, None)
+    run_with_transient_faults(operation, new_round, None)
+    run_with_lasting_faults(operation, new_round, None)
 
 
 def test_a_manifest_whose_answer_was_lost_is_not_written_twice(new_round: Callable[[str], Round]) -> None:
-    """The worst moment: the manifest is there, and its writer was not told."""
+    """This is the worst case: the manifest is stored, but its writer gets no confirmation."""
     for fault in (Fault.LATE_ERROR, Fault.LOST, Fault.STALLED):
         r = new_round("logical backup")
-        r.place.proxy.strike(1, fault, of=lambda q: q.method == "PUT" and "/manifests/" in q.target)
-        back_up(r, r.place.struck())
-        assert len(r.place.proxy.struck) == 1
-        one_more(r, verify(r.place.straight), True)
+        r.place.proxy.inject(1, fault, matching=lambda q: q.method == "PUT" and "/manifests/" in q.target)
+        back_up(r, r.place.proxied())
+        assert len(r.place.proxy.faulted) == 1
+        check_backup_added(r, verify(r.place.direct), True)

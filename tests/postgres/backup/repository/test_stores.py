@@ -1,4 +1,4 @@
-"""The promises of a store, kept by an S3 server, emulators of GCS and Azure, and a folder: conditions, refusals."""
+"""The store contract, including conditional writes and errors, on S3, the GCS and Azure emulators, and a folder."""
 
 from __future__ import annotations
 
@@ -51,7 +51,7 @@ def tls_server(tmp_path_factory: pytest.TempPathFactory):  # type: ignore[no-unt
         yield server
 
 
-def test_small_objects(store: Store) -> None:
+def test_small_objects_can_be_written_listed_and_deleted(store: Store) -> None:
     store.check()
     assert store.get("a/b") is None
     assert store.size("a/b") is None
@@ -73,7 +73,9 @@ def test_small_objects(store: Store) -> None:
 
 
 @pytest.mark.parametrize("size", [0, 1, (5 << 20) - 1, 5 << 20, (17 << 20) + 3])
-def test_uploads_of_every_kind(store: Store, size: int, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_upload_of_any_size_is_atomic_and_never_overwrites(
+    store: Store, size: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(stores_s3, "PART", 5 << 20)
     monkeypatch.setattr(stores_gcs, "PART", 5 << 20)
     data = bytes(range(251)) * (size // 251 + 1)
@@ -81,9 +83,9 @@ def test_uploads_of_every_kind(store: Store, size: int, monkeypatch: pytest.Monk
     upload = store.upload("big", estimate=0)
     for start in range(0, size, 700_001):
         upload.write(data[start : start + 700_001])
-    assert store.size("big") is None  # nothing is seen before its end
+    assert store.size("big") is None  # the object is invisible until the upload finishes
     upload.finish()
-    upload.abort()  # harmless then
+    upload.abort()  # has no effect after finish()
     assert store.size("big") == size
     with store.read("big") as pieces:
         assert b"".join(pieces) == data
@@ -111,7 +113,7 @@ def test_unfinished_uploads_are_found_and_discarded(store: Store, monkeypatch: p
     monkeypatch.setattr(stores_s3, "PART", 5 << 20)
     upload = store.upload("logical/big:1", estimate=0)
     upload.write(bytes(11 << 20))
-    if isinstance(store, Gcs | AzureBlob):  # it has none that could be found, and shows nothing of this one
+    if isinstance(store, Gcs | AzureBlob):  # these stores do not list unfinished uploads
         assert list(store.unfinished()) == []
         assert list(store.list("")) == []
         upload.abort()
@@ -129,7 +131,7 @@ def refusal(store: Store) -> MatriarchError:
     return error.value
 
 
-def test_what_is_wrong_is_said_by_name(s3server: S3Server, tmp_path: Path) -> None:
+def test_bad_bucket_or_credentials_are_reported_with_a_reason(s3server: S3Server, tmp_path: Path) -> None:
     good = s3_spec(s3server, "backups", tmp_path / "c")
     assert refusal(s3(s3server, "no-such-bucket", tmp_path / "c")).reason == "BucketMissing"
     (tmp_path / "c" / "secret-key").write_text("wrong")
@@ -141,7 +143,7 @@ def test_what_is_wrong_is_said_by_name(s3server: S3Server, tmp_path: Path) -> No
     assert refusal(LocalDirectory(LocalStore(path=str(tmp_path / "nowhere")))).reason == "BucketMissing"
 
 
-def test_no_credentials_at_all(s3server: S3Server, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_absent_credentials_are_reported(s3server: S3Server, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     for name in ("AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_PROFILE"):
         monkeypatch.delenv(name, raising=False)
     monkeypatch.setenv("AWS_EC2_METADATA_DISABLED", "true")
@@ -150,7 +152,7 @@ def test_no_credentials_at_all(s3server: S3Server, tmp_path: Path, monkeypatch: 
     assert refusal(store).reason == "CredentialsMissing"
 
 
-def test_an_untrusted_certificate(tls_server: S3Server, tmp_path: Path) -> None:
+def test_untrusted_certificate_is_refused(tls_server: S3Server, tmp_path: Path) -> None:
     error = refusal(s3(tls_server, "backups", tmp_path / "c"))
     assert isinstance(error, Refused)
     assert "not trusted" in str(error)
@@ -158,13 +160,13 @@ def test_an_untrusted_certificate(tls_server: S3Server, tmp_path: Path) -> None:
 
 @pytest.fixture
 def own_server(tmp_path: Path):  # type: ignore[no-untyped-def]  # a generator of a server
-    """One that a test may kill."""
+    """A separate S3 server that the test may kill."""
     with s3_server.temporary(tmp_path / "s3") as server:
         server.make_bucket("backups")
         yield server
 
 
-def test_the_server_dies_in_the_middle_and_comes_back(
+def test_upload_resumes_after_a_server_restart(
     own_server: S3Server, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(stores_s3, "PART", 5 << 20)
@@ -180,7 +182,7 @@ def test_the_server_dies_in_the_middle_and_comes_back(
         assert b"".join(pieces) == data
 
 
-def test_a_reader_goes_on_after_an_outage(own_server: S3Server, tmp_path: Path) -> None:
+def test_read_resumes_after_an_outage(own_server: S3Server, tmp_path: Path) -> None:
     store = s3(own_server, "backups", tmp_path / "c")
     data = bytes(range(256)) * (1 << 18)  # 64 MiB: more than the sockets hold
     upload = store.upload("big", estimate=0)
@@ -205,7 +207,9 @@ def test_an_object_that_changes_under_the_reader_is_noticed(own_server: S3Server
             b"".join(pieces)
 
 
-def test_the_server_stays_away(own_server: S3Server, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_upload_fails_during_a_lasting_outage(
+    own_server: S3Server, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(stores_s3, "PART", 5 << 20)
     monkeypatch.setattr("matriarch.repository.stores.remote.OUTAGE", 3.0)
     store = s3(own_server, "backups", tmp_path / "c")
@@ -213,18 +217,18 @@ def test_the_server_stays_away(own_server: S3Server, tmp_path: Path, monkeypatch
     upload.write(bytes(12 << 20))
     own_server.stop()
 
-    def go_on() -> None:
+    def finish_upload() -> None:
         for _ in range(10):
             upload.write(bytes(5 << 20))
         upload.finish()
 
     with pytest.raises(Unavailable) as error:
-        go_on()
+        finish_upload()
     assert error.value.reason == "StoreUnavailable"
     upload.abort()
 
 
-def test_a_store_that_hangs_does_not_hold_up_the_end(own_server: S3Server, tmp_path: Path) -> None:
+def test_stop_cancels_a_call_to_an_unavailable_store(own_server: S3Server, tmp_path: Path) -> None:
     stop = StopFlag()
     store = S3(s3_spec(own_server, "backups", tmp_path / "c"), stop)
     own_server.stop()
@@ -236,7 +240,7 @@ def test_a_store_that_hangs_does_not_hold_up_the_end(own_server: S3Server, tmp_p
     assert time.monotonic() - began < 60
 
 
-def test_two_claim_a_prefix_at_the_same_time(store: Store) -> None:
+def test_only_one_concurrent_claim_of_a_prefix_succeeds(store: Store) -> None:
     outcomes: list[str] = []
 
     def claim(system: str) -> None:

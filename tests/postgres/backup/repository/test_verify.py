@@ -1,4 +1,4 @@
-"""`matriarch verify`: every backup of a store is read, and one changed byte is found in the one that has it."""
+"""`matriarch verify` reads every backup in a store, and identifies the one with a changed byte."""
 
 from __future__ import annotations
 
@@ -20,19 +20,19 @@ def test_a_changed_byte_in_any_backup_is_found(target: Postgres, tmp_path: Path,
     target.sql("CREATE DATABASE app")
     target.sql("CREATE TABLE t AS SELECT i, md5(i::text) w FROM generate_series(1, 1000) i", database="app")
     first = make_backup(store, target, servers=[target.server()])
-    where = ["--store", str(tmp_path / "store")]
+    store_args = ["--store", str(tmp_path / "store")]
     if method == "physical":
         data = str(target.folder / "data")
-        matriarch("backup", *where, "--url", target.url(), "--method", "physical", "--pgdata", data)
+        matriarch("backup", *store_args, "--url", target.url(), "--method", "physical", "--pgdata", data)
     else:
         make_backup(store, target, servers=[target.server()])
     last = make_backup(store, target, servers=[target.server()])
-    assert "3 of 3 backups are intact: verified every byte of them" in matriarch("verify", *where)
-    only = matriarch("verify", *where, "--quick", said=True)
-    assert "No other backup and no WAL was read" in only
+    assert "3 of 3 backups are intact: verified every byte of them" in matriarch("verify", *store_args)
+    quick_output = matriarch("verify", *store_args, "--quick", stderr=True)
+    assert "No other backup and no WAL was read" in quick_output
 
     (second,) = [
-        b for b in json.loads(matriarch("backups", *where, "-o", "json"))["backups"]
+        b for b in json.loads(matriarch("backups", *store_args, "-o", "json"))["backups"]
         if b["id"] not in (first.body.id, last.body.id)
     ]  # fmt: skip
     objects = [f for f in (tmp_path / "store" / method).rglob("*") if second["id"] in str(f) and f.is_file()]
@@ -41,12 +41,12 @@ def test_a_changed_byte_in_any_backup_is_found(target: Postgres, tmp_path: Path,
     content[len(content) // 2] ^= 1
     damaged.chmod(0o600)
     damaged.write_bytes(content)
-    command = [sys.executable, "-m", "matriarch.cli.main", "verify", *where, "-o", "json"]
+    command = [sys.executable, "-m", "matriarch.cli.main", "verify", *store_args, "-o", "json"]
     environment = {**os.environ, "PYTHONPATH": "operator", "BACKUP_ENCRYPTION_KEY": KEY.secret.hex()}
     done = subprocess.run(command, env=environment, capture_output=True, text=True, check=False)
     assert done.returncode == 1
-    told = done.stdout
-    assert {b["id"]: b["whole"] for b in json.loads(told)["backups"]} == {
+    output = done.stdout
+    assert {b["id"]: b["whole"] for b in json.loads(output)["backups"]} == {
         last.body.id: True,
         second["id"]: False,
         first.body.id: True,
