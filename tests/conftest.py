@@ -1,4 +1,4 @@
-"""What all tests share."""
+"""Hypothesis profiles and pytest plugins for all tests."""
 
 from __future__ import annotations
 
@@ -17,18 +17,18 @@ from dev.host import on_end
 if TYPE_CHECKING:
     from xdist.workermanage import WorkerController
 
-# Machines are shared and noisy: an example that was slow once says nothing about the code.
+# Test machines are shared and noisy, so a single slow example is not a failure.
 settings.register_profile("matriarch", deadline=None, suppress_health_check=[HealthCheck.too_slow])
 # dev/testing selects this profile, so that a new random example cannot fail an unrelated change.
 settings.register_profile("fixed", settings.get_profile("matriarch"), derandomize=True, database=None, max_examples=30)
 settings.load_profile(os.environ.get("HYPOTHESIS_PROFILE", "matriarch"))
 
-FAILURE = 12_000  # characters; its end says most
-FAREWELL = 50.0  # seconds; less than STOP_GRACE_SECONDS in dev/testing/runner.py
+MAX_FAILURE_CHARACTERS = 12_000  # taken from the end of the report, which is the most useful part
+WORKER_EXIT_SECONDS = 50.0  # less than STOP_GRACE_SECONDS in dev/testing/runner.py
 
 
-class AtOnce:
-    """Prints each failure when it happens: a run that is ended from outside has no summary."""
+class ImmediateFailureReporter:
+    """Print each failure immediately, because a run that is killed prints no summary."""
 
     def __init__(self, terminal: pytest.TerminalReporter) -> None:
         self._terminal = terminal
@@ -38,13 +38,14 @@ class AtOnce:
         if report.failed:
             self._terminal.ensure_newline()
             self._terminal.section(f"{report.nodeid} ({report.when})", sep="-")
-            self._terminal.write_line(report.longreprtext[-FAILURE:])
+            self._terminal.write_line(report.longreprtext[-MAX_FAILURE_CHARACTERS:])
 
 
-class Ended:
-    """Makes a plain `kill` what Ctrl-C is: fixtures end, and with them servers that would outlive the tests for good.
+class GracefulTermination:
+    """Treat a plain `kill` like Ctrl-C, so that fixtures are torn down and their servers are not leaked.
 
-    The signal comes to xdist's workers too. These have the fixtures, and would be killed after ten seconds.
+    The signal also reaches xdist's workers, which own the fixtures. This plugin waits for them, because xdist would
+    kill them after ten seconds.
     """
 
     def __init__(self) -> None:
@@ -57,11 +58,11 @@ class Ended:
 
     @pytest.hookimpl(tryfirst=True)
     def pytest_runtest_setup(self) -> None:
-        self._listen()  # what is tested may have put its own in place
+        self._listen()  # the code under test may have replaced the handler
 
     def _end(self, _: int) -> None:
         self._ended = True
-        if signal.getsignal(signal.SIGINT) == signal.SIG_IGN:  # in a script's background
+        if signal.getsignal(signal.SIGINT) == signal.SIG_IGN:  # as in a shell's background job
             signal.signal(signal.SIGINT, signal.default_int_handler)
         signal.raise_signal(signal.SIGINT)
 
@@ -73,7 +74,7 @@ class Ended:
     def pytest_sessionfinish(self) -> None:
         for worker in self._workers if self._ended else ():
             with contextlib.suppress(EOFError, worker.channel.RemoteError, worker.channel.TimeoutError):
-                worker.channel.waitclose(FAREWELL)
+                worker.channel.waitclose(WORKER_EXIT_SECONDS)
 
 
 @contextlib.contextmanager
@@ -87,12 +88,12 @@ def _garbage_collection_paused():
             gc.enable()
 
 
-@pytest.hookimpl(trylast=True)  # the reporter has to be there
+@pytest.hookimpl(trylast=True)  # after the terminal reporter is registered
 def pytest_configure(config: pytest.Config) -> None:
     # In Python 3.11.7, ast.parse raises SystemError if a finalizer formats a traceback meanwhile, because that parses
     # too (CPython issue 106905). pytest and Hypothesis also call it, so a helper for our own calls is not enough.
     ast.parse = _garbage_collection_paused()(ast.parse)
-    config.pluginmanager.register(Ended(), "ended-by-a-signal")
+    config.pluginmanager.register(GracefulTermination(), "ended-by-a-signal")
     terminal = config.pluginmanager.get_plugin("terminalreporter")
     if isinstance(terminal, pytest.TerminalReporter):
-        config.pluginmanager.register(AtOnce(terminal), "failures-at-once")
+        config.pluginmanager.register(ImmediateFailureReporter(terminal), "failures-at-once")

@@ -1,7 +1,7 @@
 """A Pod without Kubernetes: the real supervisor as PID 1 of its own PID, mount and network namespaces.
 
-It runs without capabilities, as the image's user where that user can reach this interpreter, else as the owner of the
-tests. Stand-ins take the places of agent and heartbeat, so that a test decides what they ask for.
+It runs without capabilities. It uses the image's user if that user can reach this interpreter, and otherwise the user
+that runs the tests. The agent and the heartbeat are fakes, so a test controls their requests.
 """
 
 from __future__ import annotations
@@ -37,10 +37,10 @@ ENVIRONMENT = {"PATH": os.environ["PATH"], "PYTHONPATH": str(HERE.parents[1] / "
 T = TypeVar("T")
 
 
-def wait_for(what: Callable[[], T], seconds: float = 10.0) -> T:
-    """The first true value of `what`, asked every 2 ms."""
+def wait_for(condition: Callable[[], T], seconds: float = 10.0) -> T:
+    """Poll `condition` every 2 ms, and return its first true value."""
     until = time.monotonic() + seconds
-    while not (value := what()):
+    while not (value := condition()):
         assert time.monotonic() < until, f"still {value!r} after {seconds} s"
         time.sleep(0.002)
     return value
@@ -59,7 +59,7 @@ def command_line(pid: int) -> str:
 
 
 def alive(pid: int) -> bool:
-    """Still running; a zombie is not."""
+    """Return whether the process exists and is not a zombie."""
     with contextlib.suppress(FileNotFoundError, ProcessLookupError):
         return Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0] not in "ZX"
     return False
@@ -70,9 +70,10 @@ def is_suspended(pid: int) -> bool:
 
 
 class Pod:
-    """`folder` stands for volume and run folder. Pids are those of the outside unless said otherwise.
+    """A supervisor and its children. `folder` serves as both the volume and the run folder.
 
-    With an `address` and the `network` namespace that has it, the real heartbeat runs in place of the stand-in.
+    PIDs are those of the host unless noted. Given an `address` and its `network` namespace, the Pod runs the real
+    heartbeat instead of the fake.
     """
 
     def __init__(
@@ -88,7 +89,7 @@ class Pod:
         self.folder = folder
         folder.mkdir(exist_ok=True)
         os.chown(folder, USER, USER)
-        for parent in folder.parents:  # pytest's folders are for their maker alone
+        for parent in folder.parents:  # pytest's folders are accessible only to their owner
             if parent.stat().st_uid == 0 and not parent.stat().st_mode & 0o001:
                 parent.chmod(parent.stat().st_mode | 0o011)
         self.log = folder / "log"
@@ -127,7 +128,7 @@ class Pod:
             )
 
     @property
-    def said(self) -> str:
+    def log_text(self) -> str:
         return self.log.read_text()
 
     @property
@@ -145,31 +146,31 @@ class Pod:
 
         return wait_for(find)
 
-    def call(self, call: str, *arguments: Any, **order: Any) -> Any:
-        """Let the stand-in agent do something; its result. AssertionError with the error's text otherwise."""
-        answer = self.try_call(call, *arguments, **order)
+    def call(self, call: str, *arguments: Any, **options: Any) -> Any:
+        """Send a command to the fake agent and return its result. An error becomes an AssertionError."""
+        answer = self.try_call(call, *arguments, **options)
         assert "error" not in answer, answer["error"]
         return answer["result"]
 
-    def try_call(self, call: str, *arguments: Any, **order: Any) -> dict[str, Any]:
+    def try_call(self, call: str, *arguments: Any, **options: Any) -> dict[str, Any]:
         connection = self._connection or self._connect()
-        connection.sendall(json.dumps({"call": call, "arguments": arguments, **order}).encode() + b"\n")
+        connection.sendall(json.dumps({"call": call, "arguments": arguments, **options}).encode() + b"\n")
         raw = b""
         while not raw.endswith(b"\n"):
             piece = connection.recv(65536)
-            assert piece, f"the stand-in agent is gone: {self.said}"
+            assert piece, f"the stand-in agent is gone: {self.log_text}"
             raw += piece
         answer: dict[str, Any] = json.loads(raw)
         return answer
 
     def forget_agent(self) -> None:
-        """The next call talks to the agent that runs then."""
+        """Drop the connection, so that the next call reaches a restarted agent."""
         if self._connection is not None:
             self._connection.close()
             self._connection = None
 
     def deadline_in(self, seconds: float) -> int:
-        """The heartbeat tells the supervisor of a deadline; the deadline (boot-time ns)."""
+        """Make the heartbeat send a deadline to the supervisor. Return it in nanoseconds of boot time."""
         sent = self.folder / "deadline.sent"
         sent.unlink(missing_ok=True)
         self._write("deadline", str(round(seconds * 1e9)))
@@ -184,7 +185,7 @@ class Pod:
 
     def close(self) -> None:
         self.forget_agent()
-        self.process.kill()  # --kill-child takes PID 1 along, and the kernel all the rest
+        self.process.kill()  # --kill-child kills PID 1, and the kernel then kills the rest
         self.process.wait()
 
     def _write(self, name: str, text: str) -> None:
@@ -221,7 +222,7 @@ class Network:
         self._run(0, "ip link set switch up")
 
     def add(self) -> tuple[int, str]:
-        """A new machine: pid whose network namespace it is, and its address."""
+        """Add a machine. Return a PID in its network namespace, and its address."""
         number = len(self._keepers)
         self._keepers.append(self._keeper())
         pid = self._keepers[number].pid
@@ -234,14 +235,14 @@ class Network:
         return pid, address
 
     def cut(self, number: int) -> None:
-        """Silently: nothing goes in or out, and no kernel says so."""
+        """Drop the machine's traffic in both directions, without any error to the sender."""
         self._run(0, f"ip link set port{number} down")
 
     def heal(self, number: int) -> None:
         self._run(0, f"ip link set port{number} up")
 
     def deafen(self, number: int) -> None:
-        """One way: it still sends, and hears nothing."""
+        """Drop only the machine's incoming traffic."""
         self._run(number, "nft add table inet deaf")
         self._run(number, "nft add chain inet deaf input { type filter hook input priority 0 ; policy drop ; }")
 

@@ -1,6 +1,6 @@
-"""Takes the agent's place in a Pod of namespaces: carries out what a test tells it through `agent.sock`.
+"""A fake agent that runs the commands that a test sends to `agent.sock`, in a Pod simulated with namespaces.
 
-It talks to the supervisor by the agent's own client, so that both ends are tested together.
+It talks to the supervisor through the real agent's client, so that both ends are tested together.
 """
 
 from __future__ import annotations
@@ -32,38 +32,38 @@ async def main(run: Path) -> None:
 
     collecting = asyncio.create_task(collect())
 
-    async def carry_out(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+    async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         while line := await reader.readline():
-            order = json.loads(line)
-            answer: dict[str, Any] = {}
+            request = json.loads(line)
+            response: dict[str, Any] = {}
             try:
-                match order["call"]:
+                match request["call"]:
                     case "exit":
-                        os._exit(order["status"])
+                        os._exit(request["status"])
                     case "event":
-                        event = await asyncio.wait_for(supervisor.events.get(), order["timeout"])
-                        answer["result"] = {"type": type(event).__name__, **asdict(event)}
-                    case "shell":  # a tool of the agent's own
-                        tool = await asyncio.create_subprocess_exec("/bin/sh", "-c", order["script"])
-                        answer["result"] = tool.pid
+                        event = await asyncio.wait_for(supervisor.events.get(), request["timeout"])
+                        response["result"] = {"type": type(event).__name__, **asdict(event)}
+                    case "shell":  # start a subprocess of the agent
+                        tool = await asyncio.create_subprocess_exec("/bin/sh", "-c", request["script"])
+                        response["result"] = tool.pid
                     case "state":
-                        answer["result"] = asdict(await supervisor.state())
+                        response["result"] = asdict(await supervisor.state())
                     case "beat":
-                        sent = parse_state(order["state"])
+                        sent = parse_state(request["state"])
                         await heartbeat.send(sent)
-                        answer["result"] = await heartbeat.in_force(sent.sequence, 5)
+                        response["result"] = await heartbeat.in_force(sent.sequence, 5)
                     case "views":
-                        answer["result"] = views
+                        response["result"] = views
                     case call:
-                        answer["result"] = await getattr(supervisor, call)(*order.get("arguments", []))
+                        response["result"] = await getattr(supervisor, call)(*request.get("arguments", []))
             except (MatriarchError, TimeoutError) as error:
-                answer["error"] = f"{type(error).__name__}: {error}"
-            writer.write(json.dumps(answer).encode() + b"\n")
+                response["error"] = f"{type(error).__name__}: {error}"
+            writer.write(json.dumps(response).encode() + b"\n")
             await writer.drain()
 
     path = run / "agent.sock"
     path.unlink(missing_ok=True)
-    await asyncio.start_unix_server(carry_out, path)
+    await asyncio.start_unix_server(serve, path)
     await collecting
 
 

@@ -1,4 +1,4 @@
-"""Three Pods with the real supervisor and heartbeat on three machines, whose processes die and whose links are cut."""
+"""Test the real supervisor and heartbeat of three Pods on three machines, with killed processes and cut links."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ MEMBERS = [Member(f"orders-{n}", f"{n}{n}") for n in range(1, 4)]
 
 
 class Trio:
-    """Pods 0, 1, 2; Pod 0 is the holder of epoch 3, the others vote with k = 1."""
+    """Pods 0, 1 and 2. Pod 0 is the primary of epoch 3, and the others are voters with k = 1."""
 
     def __init__(self, folder: Path) -> None:
         self.network = Network()
@@ -59,25 +59,25 @@ class Trio:
         return views
 
     def view(self, number: int) -> dict[str, Any]:
-        """The newest."""
+        """Return the Pod's newest heartbeat view."""
         return wait_for(lambda: self.views(number))[-1]
 
     def peer(self, number: int, of: int) -> dict[str, Any]:
         return next((p for p in self.view(number)["peers"] if p["instance"] == MEMBERS[of].instance), {})
 
-    def when(self, number: int, what: Callable[[dict[str, Any]], bool]) -> dict[str, Any]:
-        """The first view that shows it."""
-        return wait_for(lambda: next((v for v in self.views(number) if what(v)), {}))
+    def when(self, number: int, predicate: Callable[[dict[str, Any]], bool]) -> dict[str, Any]:
+        """Wait for the first view that satisfies `predicate`."""
+        return wait_for(lambda: next((v for v in self.views(number) if predicate(v)), {}))
 
     def presence(self, number: int, state: str) -> dict[str, Any]:
-        """The first view in which `number` sees the holder's PID 1 in `state`."""
+        """Wait for the first view in which Pod `number` sees the primary's PID 1 in `state`."""
         return self.when(
             number,
             lambda v: any(p["presence"] == state for p in v["peers"] if p["instance"] == MEMBERS[0].instance),
         )
 
     def lead(self) -> int:
-        """Pod 0 runs a postmaster under a deadline that only its voters move; its pid."""
+        """Start a postmaster in Pod 0 under a deadline that only its voters extend. Return its PID."""
         self.beat(0, fence=True)
         # One grant is enough for a deadline, but the tests look at both voters.
         wait_for(lambda: self.view(0)["deadline"] and all(self.view(n)["granted_until"] for n in (1, 2)))
@@ -98,7 +98,7 @@ def trio(tmp_path: Path) -> Iterator[Trio]:
     made.close()
 
 
-def test_all_hear_each_other_and_the_holder_lives_on_its_voters_answers(trio: Trio) -> None:
+def test_peers_hear_each_other_and_voters_extend_the_deadline(trio: Trio) -> None:
     postmaster = trio.lead()
     time.sleep(2.5)  # well beyond T_fence without any renewal
     assert not is_suspended(postmaster)
@@ -120,16 +120,16 @@ def test_an_isolated_primary_is_suspended_before_the_peer_leases_end(trio: Trio)
     ended = boottime()
     for number in (1, 2):
         view = trio.view(number)
-        assert view["granted_until"] + 0.2 * SECOND > ended  # one machine here, so the clocks compare
-        assert trio.peer(number, 0)["presence"] == "connected"  # silence is no refusal
+        assert view["granted_until"] + 0.2 * SECOND > ended  # the Pods share one clock
+        assert trio.peer(number, 0)["presence"] == "connected"  # silence does not count as a refused connection
     trio.pods[0].child("matriarch.agent.heartbeat")
-    wait_for(lambda: "the fencing deadline passed" in trio.pods[0].said)
+    wait_for(lambda: "the fencing deadline passed" in trio.pods[0].log_text)
     trio.network.heal(1)  # no voter has promised, so the primary may continue
     wait_for(lambda: not is_suspended(postmaster))
 
 
 @pytest.mark.parametrize("victim", ["agent", "both voters' agents"])
-def test_without_an_agent_the_heartbeat_goes_on(trio: Trio, victim: str) -> None:
+def test_heartbeat_continues_while_agent_is_frozen(trio: Trio, victim: str) -> None:
     postmaster = trio.lead()
     for pod in trio.pods[:1] if victim == "agent" else trio.pods[1:]:
         os.kill(pod.child("stand_in_agent"), signal.SIGSTOP)
@@ -137,7 +137,7 @@ def test_without_an_agent_the_heartbeat_goes_on(trio: Trio, victim: str) -> None
     assert not is_suspended(postmaster)
 
 
-def test_a_killed_heartbeat_costs_no_primary_while_its_agent_lives(trio: Trio) -> None:
+def test_primary_survives_a_killed_heartbeat(trio: Trio) -> None:
     postmaster = trio.lead()
     for number in (0, 1):
         former = trio.pods[number].child("matriarch.agent.heartbeat")
@@ -145,10 +145,10 @@ def test_a_killed_heartbeat_costs_no_primary_while_its_agent_lives(trio: Trio) -
         trio.pods[number].child("matriarch.agent.heartbeat", other_than=former)
         time.sleep(2)
         assert not is_suspended(postmaster)
-    assert trio.view(0)["sequence"] == trio.states[0].sequence  # its agent told the new one
+    assert trio.view(0)["sequence"] == trio.states[0].sequence  # the agent resent its state
 
 
-def test_a_hung_heartbeat_is_replaced_and_the_holder_goes_on_or_ends_in_time(trio: Trio) -> None:
+def test_hung_heartbeat_is_replaced_and_primary_continues_or_stops_in_time(trio: Trio) -> None:
     postmaster = trio.lead()
     deadline = trio.view(0)["deadline"]
     former = trio.pods[0].child("matriarch.agent.heartbeat")
@@ -159,7 +159,7 @@ def test_a_hung_heartbeat_is_replaced_and_the_holder_goes_on_or_ends_in_time(tri
     assert not state or state["deadline"] > deadline + SECOND
 
 
-def test_a_killed_pid_1_is_told_from_silence_within_moments(trio: Trio) -> None:
+def test_killed_pid_1_is_detected_within_a_second(trio: Trio) -> None:
     for number in (1, 2):
         trio.presence(number, "connected")
     killed = boottime()
@@ -172,7 +172,7 @@ def test_a_killed_pid_1_is_told_from_silence_within_moments(trio: Trio) -> None:
         assert peer["heard"] <= peer["closed_at"] + 0.1 * SECOND
 
 
-def test_with_both_voters_promised_the_holder_ends_and_learns_of_the_promise(trio: Trio) -> None:
+def test_primary_learns_of_promises_and_is_suspended_when_both_voters_promise(trio: Trio) -> None:
     postmaster = trio.lead()
     trio.beat(1, promised=4)
     trio.beat(2, promised=5)
@@ -183,22 +183,22 @@ def test_with_both_voters_promised_the_holder_ends_and_learns_of_the_promise(tri
     assert max(trio.view(number)["granted_until"] or 0 for number in (1, 2)) == last
 
 
-def test_fenced_is_heard_without_waiting_for_a_beat(trio: Trio) -> None:
+def test_fenced_state_is_sent_without_waiting_for_next_beat(trio: Trio) -> None:
     trio.presence(1, "connected")
-    said = boottime()
+    sent = boottime()
     trio.beat(0, fenced=3)
     heard = trio.when(1, lambda v: any(p["fenced"] == 3 for p in v["peers"]))
-    assert heard["received"] - said < 0.2 * SECOND
+    assert heard["received"] - sent < 0.2 * SECOND
 
 
-def test_a_holder_that_hears_nothing_ends_although_its_beats_arrive(trio: Trio) -> None:
+def test_primary_that_can_send_but_not_receive_is_suspended(trio: Trio) -> None:
     postmaster = trio.lead()
     trio.network.deafen(1)
     wait_for(lambda: is_suspended(postmaster))
     assert boottime() - trio.peer(1, 0)["heard"] < T_FENCE
 
 
-def test_a_link_that_heals_in_time_costs_nothing(trio: Trio) -> None:
+def test_short_partition_does_not_fence_the_primary(trio: Trio) -> None:
     postmaster = trio.lead()
     for _ in range(3):
         trio.network.cut(1)
@@ -209,7 +209,7 @@ def test_a_link_that_heals_in_time_costs_nothing(trio: Trio) -> None:
     assert trio.pods[0].call("state")["fences"] == 0
 
 
-def test_a_stranger_with_another_key_is_nobody(trio: Trio) -> None:
+def test_heartbeats_with_wrong_key_are_ignored(trio: Trio) -> None:
     postmaster = trio.lead()
     for number in (1, 2):
         (trio.pods[number].folder / "heartbeat.key").write_text("cd" * 32)

@@ -1,7 +1,7 @@
-"""Every fault, with the primary on each node in turn, with and without the operator beside it. Hours, not minutes.
+"""Inject every fault with the primary on each node in turn, with and without the operator on that node.
 
-RUNS says how often each (1 if absent). Nothing acknowledged may be missing, and the cluster must be whole again without
-a hand; how long it took is printed by `bench/failover.py`, not judged here.
+This takes hours. RUNS sets the repetitions of each case (default 1). No acknowledged write may be lost, and the cluster
+must recover without manual intervention. Recovery time is not checked here; `bench/failover.py` prints it.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ RUNS = int(os.environ.get("RUNS", "1"))
 def bench(orders: Cluster, nodes: Nodes, artifacts: Path) -> Iterator[Bench]:
     made = Bench(orders, nodes, artifacts / "load")
     yield made
-    told = {
+    metadata = {
         "product": "matriarch",
         "settings": "",
         "healed": True,
@@ -35,23 +35,23 @@ def bench(orders: Cluster, nodes: Nodes, artifacts: Path) -> Iterator[Bench]:
         "revision": revision(),
         "load": 0.0,
     }
-    kept = [record(seen, fault=fault, **told) for fault, runs in made.results.items() for seen in runs]
-    (artifacts / "outages.txt").write_text(f"{readable(kept)}\n")
+    records = [record(outcome, fault=fault, **metadata) for fault, runs in made.results.items() for outcome in runs]
+    (artifacts / "outages.txt").write_text(f"{readable(records)}\n")
 
 
 @pytest.mark.timeout(1800)
-@pytest.mark.parametrize("there", [True, False], ids=["with-operator", "without-operator"])
+@pytest.mark.parametrize("with_operator", [True, False], ids=["with-operator", "without-operator"])
 @pytest.mark.parametrize("number", [0, 1, 2], ids=["first-node", "second-node", "third-node"])
 @pytest.mark.parametrize("fault", [name for name, fault in FAULTS.items() if not fault.needs_pooler])
-def test_nothing_is_lost(bench: Bench, orders: Cluster, fault: str, number: int, there: bool) -> None:
+def test_nothing_is_lost(bench: Bench, orders: Cluster, fault: str, number: int, with_operator: bool) -> None:
     # Repeated stall fences of this one cluster lengthen the wait, so it starts short.
     orders.patch({"failover": {"stallTimeout": "3s" if FAULTS[fault].stalls else None}})
     orders.wait_ready(timeout=300)
-    places = sorted({orders.node_of(s["name"]) for s in orders.status()["instanceStatuses"]})
-    place = places[number % len(places)]
+    node_names = sorted({orders.node_of(s["name"]) for s in orders.status()["instanceStatuses"]})
+    node = node_names[number % len(node_names)]
     for _ in range(RUNS):
-        place_operator(orders.kubectl, place, there=there)
-        seen = bench.run(FAULTS[fault], place=place)
-        assert seen.lost == ()
-        assert not seen.gap.open_end, "writes never came back"
+        place_operator(orders.kubectl, node, there=with_operator)
+        outcome = bench.run(FAULTS[fault], place=node)
+        assert outcome.lost == ()
+        assert not outcome.gap.open_end, "writes never came back"
         assert bench.healed

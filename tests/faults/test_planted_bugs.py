@@ -1,4 +1,4 @@
-"""The history tests must find what a bug costs. Each schedule loses writes with the bug, and nothing without it."""
+"""Test that the history checker finds planted bugs. Each schedule loses writes with its bug, and none without."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ MUTANTS = [name for name in directed.BY_MUTANT if name != "async"]
 
 @pytest.mark.timeout(1800)
 @pytest.mark.parametrize("mutant", MUTANTS)
-def test_a_bug_built_in_is_found(histories: Ground, artifacts: Path, mutant: str) -> None:
+def test_planted_bug_is_found(histories: Ground, artifacts: Path, mutant: str) -> None:
     assert directed.finds(histories, mutant, artifacts / f"mutant-{mutant}") > 0
 
 
@@ -27,7 +27,7 @@ def test_asynchronous_mode_is_found_to_lose_writes(histories: Ground, artifacts:
 
 @pytest.mark.timeout(1800)
 @pytest.mark.parametrize("name", MUTANTS)
-def test_the_same_blows_cost_nothing_without_the_bug(histories: Ground, artifacts: Path, name: str) -> None:
+def test_same_faults_lose_nothing_without_the_bug(histories: Ground, artifacts: Path, name: str) -> None:
     histories.ready()
     verdict, law = directed.attempt(histories, name, artifacts / f"control-{name}")
     assert verdict.violations == ()

@@ -40,13 +40,13 @@ def pod(tmp_path: Path) -> Iterator[Pod]:
 
 
 def start_postmaster(pod: Pod) -> tuple[int, int]:
-    """Postmaster and backend, by their pids outside."""
+    """Start a fake postmaster. Return the host PIDs of the postmaster and its backend."""
     pod.call("start_postgres", POSTMASTER, {"PATH": "/usr/bin:/bin"})
     postmaster = pod.child("sleep 1000")
     return postmaster, wait_for(lambda: children(postmaster))[0]
 
 
-def test_it_refuses_to_be_anything_but_pid_1() -> None:
+def test_supervisor_must_be_pid_1() -> None:
     run = subprocess.run(
         [sys.executable, "-m", "matriarch.agent.supervisor"],
         check=False,
@@ -58,7 +58,7 @@ def test_it_refuses_to_be_anything_but_pid_1() -> None:
     assert "must be PID 1" in run.stderr
 
 
-def test_it_starts_its_two_and_postgres_at_the_agents_word(pod: Pod) -> None:
+def test_supervisor_starts_helpers_and_starts_postgres_on_request(pod: Pod) -> None:
     pod.child("stand_in_heartbeat")
     state = pod.call("state")
     assert state["postgres"] is None
@@ -71,7 +71,7 @@ def test_it_starts_its_two_and_postgres_at_the_agents_word(pod: Pod) -> None:
     assert alive(backend)
 
 
-def test_the_end_of_postgres_is_told_with_its_status(pod: Pod) -> None:
+def test_postgres_exit_is_reported_with_its_status(pod: Pod) -> None:
     pid = pod.call("start_postgres", ["/bin/sh", "-c", "exit 3"], {})
     event = {"type": "ProcessExit", "name": "postgres", "pid": pid, "status": 3}
     assert pod.call("event", timeout=5) == event
@@ -84,7 +84,7 @@ def test_the_end_of_postgres_is_told_with_its_status(pod: Pod) -> None:
 
 
 @pytest.mark.parametrize("name", ["stand_in_agent", "stand_in_heartbeat"])
-def test_a_dead_helper_comes_back_and_postgres_does_not_notice(pod: Pod, name: str) -> None:
+def test_dead_helper_is_restarted_without_affecting_postgres(pod: Pod, name: str) -> None:
     postmaster, backend = start_postmaster(pod)
     for _ in range(3):
         former = pod.child(name)
@@ -96,7 +96,7 @@ def test_a_dead_helper_comes_back_and_postgres_does_not_notice(pod: Pod, name: s
     assert alive(backend)
 
 
-def test_with_the_agent_go_its_tools(pod: Pod) -> None:
+def test_subprocesses_are_killed_with_the_agent(pod: Pod) -> None:
     postmaster, _ = start_postmaster(pod)
     pod.call("shell", script="sleep 1002 & wait")
     agent = pod.child("stand_in_agent")
@@ -112,7 +112,7 @@ def test_a_hung_heartbeat_is_replaced(pod: Pod) -> None:
     pod.deadline_in(50)
     pod.hang_heartbeat()
     pod.child("stand_in_heartbeat", other_than=former)
-    assert "the heartbeat is not responding" in pod.said
+    assert "the heartbeat is not responding" in pod.log_text
 
 
 def test_backends_of_a_dead_postmaster_are_ended_on_request(pod: Pod) -> None:
@@ -139,7 +139,7 @@ def test_not_even_a_process_that_keeps_forking_escapes(pod: Pod) -> None:
     assert pod.call("state")["postgres"] is None
 
 
-def test_arming_needs_a_deadline_that_is_still_to_come(pod: Pod) -> None:
+def test_arming_needs_a_future_deadline(pod: Pod) -> None:
     assert "no deadline is known" in pod.try_call("arm")["error"]
     pod.deadline_in(0.05)
     time.sleep(0.1)
@@ -152,7 +152,7 @@ def test_arming_needs_a_deadline_that_is_still_to_come(pod: Pod) -> None:
     assert "no deadline is known" in pod.try_call("arm")["error"]
 
 
-def test_past_the_deadline_everything_ends_and_starts_again_in_place(pod: Pod) -> None:
+def test_missed_deadline_kills_all_processes_and_restarts_in_place(pod: Pod) -> None:
     postmaster, backend = start_postmaster(pod)
     pid1 = pod.pid1
     heartbeat = pod.child("stand_in_heartbeat")
@@ -187,7 +187,7 @@ def test_only_a_future_deadline_ends_a_suspension(pod: Pod) -> None:
     assert pod.call("state")["fences"] == 0
 
 
-def test_frozen_past_its_deadline_it_acts_first_thing_but_believes_a_newer_word(pod: Pod) -> None:
+def test_thawed_supervisor_reads_pending_deadline_then_fences_immediately(pod: Pod) -> None:
     postmaster, _ = start_postmaster(pod)
     first = pod.deadline_in(0.5)
     pod.call("arm")
@@ -204,7 +204,7 @@ def test_frozen_past_its_deadline_it_acts_first_thing_but_believes_a_newer_word(
 
 
 def lock_is_free(path: Path) -> bool:
-    """By a descriptor of this process, which is another Pod as far as the lock knows."""
+    """Try the lock with a new descriptor, as another Pod would."""
     lock = VolumeLock(str(path))
     try:
         return lock.take()
@@ -213,7 +213,7 @@ def lock_is_free(path: Path) -> bool:
         os.close(lock._descriptor)
 
 
-def test_the_volume_is_locked_while_it_lives(pod: Pod) -> None:
+def test_volume_is_locked_while_supervisor_runs(pod: Pod) -> None:
     pod.call("state")
     path = pod.folder / "lock"
     assert not lock_is_free(path)
@@ -224,11 +224,11 @@ def test_the_volume_is_locked_while_it_lives(pod: Pod) -> None:
     assert lock_is_free(path)
 
 
-def test_a_second_pod_on_the_volume_waits_and_then_goes_on(pod: Pod, tmp_path: Path) -> None:
+def test_second_pod_waits_for_the_volume_lock(pod: Pod, tmp_path: Path) -> None:
     pod.call("state")
     second = Pod(tmp_path / "second", lock=pod.folder / "lock")
     try:
-        wait_for(lambda: "is locked by another Pod" in second.said)
+        wait_for(lambda: "is locked by another Pod" in second.log_text)
         assert children(second.pid1) == []
         os.kill(pod.pid1, signal.SIGKILL)
         assert second.call("state")["fences"] == 0
@@ -236,14 +236,14 @@ def test_a_second_pod_on_the_volume_waits_and_then_goes_on(pod: Pod, tmp_path: P
         second.close()
 
 
-def test_asked_to_terminate_it_lets_the_agent_work_and_exits_with_0(pod: Pod) -> None:
+def test_sigterm_lets_agent_finish_and_exits_with_0(pod: Pod) -> None:
     _, backend = start_postmaster(pod)
     os.kill(pod.pid1, signal.SIGTERM)
     event = pod.call("event", timeout=5)
     assert event["type"] == "TerminationRequested"
     assert 27e9 < event["deadline"] - boottime() < 28.1e9
     assert alive(backend)
-    # an agent that crashes in the middle is told again
+    # An agent that crashes during shutdown gets the event again.
     former = pod.child("stand_in_agent")
     os.kill(former, signal.SIGKILL)
     pod.child("stand_in_agent", other_than=former)
@@ -255,7 +255,7 @@ def test_asked_to_terminate_it_lets_the_agent_work_and_exits_with_0(pod: Pod) ->
     assert not alive(backend)
 
 
-def test_an_agent_that_does_not_finish_is_ended_with_the_rest(tmp_path: Path) -> None:
+def test_all_processes_are_killed_after_grace_period(tmp_path: Path) -> None:
     pod = Pod(tmp_path / "pod", grace=1)
     try:
         _, backend = start_postmaster(pod)
@@ -271,7 +271,7 @@ def test_an_agent_that_does_not_finish_is_ended_with_the_rest(tmp_path: Path) ->
 def test_other_users_get_no_answer(pod: Pod) -> None:
     pod.call("state")
     path = pod.folder / "supervisor.sock"
-    path.chmod(0o777)  # the file's mode is only the first fence
+    path.chmod(0o777)  # the file mode is only the first check
     with socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET) as connection:
         connection.settimeout(5)
         os.seteuid(65534)
@@ -280,10 +280,10 @@ def test_other_users_get_no_answer(pod: Pod) -> None:
         finally:
             os.seteuid(0)
         assert connection.recv(100) == b""
-    assert f"only user {USER} may connect" in pod.said
+    assert f"only user {USER} may connect" in pod.log_text
 
 
-def test_nonsense_is_answered_and_harms_nothing(pod: Pod) -> None:
+def test_invalid_requests_are_rejected_without_effect(pod: Pod) -> None:
     script = (
         "import socket, sys\n"
         "s = socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET)\n"
@@ -308,7 +308,7 @@ def test_nonsense_is_answered_and_harms_nothing(pod: Pod) -> None:
     assert pod.call("state")["postgres"] is None
 
 
-def test_the_lock_uses_descriptions_and_not_processes(tmp_path: Path) -> None:
+def test_lock_belongs_to_open_file_description(tmp_path: Path) -> None:
     lock = VolumeLock(str(tmp_path / "lock"))
     assert lock.take()
     os.close(os.open(tmp_path / "lock", os.O_RDWR))  # a plain POSIX lock would be gone now

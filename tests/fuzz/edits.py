@@ -1,7 +1,7 @@
-"""An input of the fuzzer as a list of edits of a store: every way in which a store can differ from what was written.
+"""Interpret a fuzzer input as a list of edits that corrupt a store.
 
-Each edit is seven bytes: what, which object, where (24 bits of the object's length), how much, and a value. So any
-input means something, and a longer one means more edits of the same store.
+Each edit is seven bytes: the kind of edit, the object's index, a position (a 24-bit fraction of the object's length),
+an amount and a value. Every input is therefore valid, and a longer input makes more edits.
 """
 
 from __future__ import annotations
@@ -9,22 +9,22 @@ from __future__ import annotations
 import struct
 
 _EDIT = struct.Struct(">BBHBBB")
-MOST = 24  # edits in an input
+MAX_EDITS = 24  # per input
 
 
 def edited(content: dict[str, bytes], data: bytes) -> dict[str, bytes]:
-    """The store after the edits; `content` stays as it is."""
+    """Return an edited copy of the store's `content`."""
     store = dict(content)
     keys = sorted(content)
-    for what, which, high, low, much, value in _EDIT.iter_unpack(data[: len(data) // 7 * 7][: 7 * MOST]):
-        key = keys[which % len(keys)]
-        other = keys[(which + 1 + value) % len(keys)]
+    for kind, index, high, low, amount, value in _EDIT.iter_unpack(data[: len(data) // 7 * 7][: 7 * MAX_EDITS]):
+        key = keys[index % len(keys)]
+        other = keys[(index + 1 + value) % len(keys)]
         old = store.get(key, b"")
-        at = ((high << 8 | low) * (len(old) + 1)) >> 24
-        new = _edit(what % 12, old, at, much, value, store.get(other, b""))
+        offset = ((high << 8 | low) * (len(old) + 1)) >> 24
+        new = _edit(kind % 12, old, offset, amount, value, store.get(other, b""))
         if new is None:
             store.pop(key, None)
-        elif what % 12 == 11:  # swapped with another one
+        elif kind % 12 == 11:  # swap two objects
             store[key] = new
             store[other] = old
         else:
@@ -32,30 +32,37 @@ def edited(content: dict[str, bytes], data: bytes) -> dict[str, bytes]:
     return store
 
 
-def _edit(what: int, old: bytes, at: int, much: int, value: int, other: bytes) -> bytes | None:
-    match what:
-        case 0:  # one byte
-            return old[:at] + bytes([(old[at] ^ (value or 1)) if at < len(old) else value]) + old[at + 1 :]
-        case 1:  # cut off
-            return old[:at]
-        case 2:  # cut off near its end
-            return old[: max(0, len(old) - much)]
-        case 3:  # bytes missing in the middle
-            return old[:at] + old[at + much + 1 :]
-        case 4:  # bytes more
-            return old[:at] + bytes([value]) * (much + 1) + old[at:]
-        case 5:  # two stretches in the other order
-            size = min((much + 1) * 16, (len(old) - at) // 2)
-            return old[:at] + old[at + size : at + 2 * size] + old[at : at + size] + old[at + 2 * size :]
-        case 6:  # a stretch twice
-            return old[: at + much * 16] + old[at:]
-        case 7:  # a stretch of another object
-            return old[:at] + other[at : at + (much + 1) * 16] + old[at + (much + 1) * 16 :]
-        case 8:  # another object's beginning, header and slots
-            return other[: min(at, len(other))] + old[at:]
+def _edit(kind: int, old: bytes, offset: int, amount: int, value: int, other: bytes) -> bytes | None:
+    match kind:
+        case 0:  # change one byte
+            return (
+                old[:offset] + bytes([(old[offset] ^ (value or 1)) if offset < len(old) else value]) + old[offset + 1 :]
+            )
+        case 1:  # truncate
+            return old[:offset]
+        case 2:  # truncate near the end
+            return old[: max(0, len(old) - amount)]
+        case 3:  # delete bytes
+            return old[:offset] + old[offset + amount + 1 :]
+        case 4:  # insert bytes
+            return old[:offset] + bytes([value]) * (amount + 1) + old[offset:]
+        case 5:  # swap two adjacent ranges
+            size = min((amount + 1) * 16, (len(old) - offset) // 2)
+            return (
+                old[:offset]
+                + old[offset + size : offset + 2 * size]
+                + old[offset : offset + size]
+                + old[offset + 2 * size :]
+            )
+        case 6:  # repeat a range
+            return old[: offset + amount * 16] + old[offset:]
+        case 7:  # overwrite a range with that of another object
+            return old[:offset] + other[offset : offset + (amount + 1) * 16] + old[offset + (amount + 1) * 16 :]
+        case 8:  # use the start of another object, with its header and key slots
+            return other[: min(offset, len(other))] + old[offset:]
         case 9:
             return None
-        case 10:  # four bytes as a number: lengths
-            return old[:at] + struct.pack(">I", (value << 24 | much << 12 | value)) + old[at + 4 :]
+        case 10:  # overwrite a 32-bit number, such as a length
+            return old[:offset] + struct.pack(">I", (value << 24 | amount << 12 | value)) + old[offset + 4 :]
         case _:
             return other

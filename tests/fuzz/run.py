@@ -1,13 +1,13 @@
 """Coverage-guided fuzzing of everything that reads a store: `make fuzz ARGS="--minutes 60"`.
 
-    python -m tests.fuzz.run --minutes 60              every target in turn, in pieces, one process at a time
+    python -m tests.fuzz.run --minutes 60              every target in turn, in short rounds, one process at a time
     python -m tests.fuzz.run --target map --minutes 5  one of them
-    python -m tests.fuzz.run --report                  what all runs found so far
-    python -m tests.fuzz.run --minimise                keep in the corpus what adds coverage, and no more
+    python -m tests.fuzz.run --report                  summarize all runs so far
+    python -m tests.fuzz.run --minimise                keep only the inputs that add coverage
 
-libFuzzer (through Atheris) mutates; the corpus in tests/fuzz/corpus grows with what reaches code that nothing reached
-before, and `make test` replays it. An input that breaks a property is left in build/fuzz/findings, and the exit code
-is 1. Interrupted at any moment, it goes on from the corpus.
+libFuzzer (through Atheris) mutates the inputs. The corpus in tests/fuzz/corpus collects those that reach new
+code, and `make test` replays it. An input that breaks a property is left in build/fuzz/findings, and the exit code
+is 1. An interrupted run resumes from the corpus.
 """
 
 from __future__ import annotations
@@ -29,9 +29,9 @@ ROOT = Path(__file__).parents[2]
 OUT = ROOT / "build" / "fuzz"
 RUNS = OUT / "runs.jsonl"
 FINDINGS = OUT / "findings"
-PIECE = 60  # seconds of one target before the next one has its turn
-ONE_INPUT = 25  # seconds that one input may take, on a busy machine
-KEPT = 120  # inputs of a target in the corpus, at most: they are replayed by every `make test`
+ROUND_SECONDS = 60  # time for one target before the next one runs
+INPUT_TIMEOUT = 25  # seconds per input, allowing for a busy machine
+MAX_CORPUS_INPUTS = 120  # per target; every `make test` replays them
 PACKAGES = [
     "matriarch.repository",
     "matriarch.backup",
@@ -43,7 +43,7 @@ PACKAGES = [
 
 
 def child(target: str, arguments: list[str]) -> None:
-    """One piece, in a process of its own: libFuzzer ends it as it likes."""
+    """Run libFuzzer on one target. It needs its own process, because libFuzzer exits when it is done."""
     import atheris
 
     with atheris.instrument_imports(include=PACKAGES, enable_loader_override=False):
@@ -54,42 +54,42 @@ def child(target: str, arguments: list[str]) -> None:
     corpus.mkdir(parents=True, exist_ok=True)
     for number, seed in enumerate(chosen.seeds()):
         (corpus / f"seed-{number}").write_bytes(seed)
-    now = os.open(OUT / f"now-{target}", os.O_WRONLY | os.O_CREAT)
+    current_input = os.open(OUT / f"now-{target}", os.O_WRONLY | os.O_CREAT)
 
     def run(data: bytes) -> None:
-        os.ftruncate(now, 0)  # for a hang that libFuzzer's alarm does not end
-        os.pwrite(now, data, 0)
+        os.ftruncate(current_input, 0)  # save the input, in case of a hang that libFuzzer's alarm does not end
+        os.pwrite(current_input, data, 0)
         chosen.run(data)
 
     atheris.Setup([sys.argv[0], *arguments], run)
     atheris.Fuzz()
 
 
-def piece(target: str, seconds: float) -> dict[str, Any]:
-    """Fuzz one target for a while; what came of it is one line of runs.jsonl."""
+def run_round(target: str, seconds: float) -> dict[str, Any]:
+    """Fuzz one target for `seconds`, and append the result to runs.jsonl."""
     corpus = OUT / "corpus" / target
     found = FINDINGS / target
     for folder in (corpus, found, CORPUS / target):
         folder.mkdir(parents=True, exist_ok=True)
     before = set(found.iterdir())
-    now = OUT / f"now-{target}"
-    now.unlink(missing_ok=True)
+    current_input = OUT / f"now-{target}"
+    current_input.unlink(missing_ok=True)
     began = time.monotonic()
     errors, code = _run(
         [
             sys.executable, "-m", "tests.fuzz.run", "--child", target, str(corpus), str(CORPUS / target),
-            f"-max_total_time={seconds:.0f}", f"-timeout={ONE_INPUT}", "-rss_limit_mb=1200",
+            f"-max_total_time={seconds:.0f}", f"-timeout={INPUT_TIMEOUT}", "-rss_limit_mb=1200",
             f"-max_len={_longest(target)}",
             f"-artifact_prefix={found}/", "-print_final_stats=1", "-verbosity=1",
         ],
         seconds + 180,
     )  # fmt: skip
     if code is None:
-        if now.exists() and _hangs(target, now):
-            (found / f"hang-{time.time():.0f}").write_bytes(now.read_bytes())
+        if current_input.exists() and _hangs(target, current_input):
+            (found / f"hang-{time.time():.0f}").write_bytes(current_input.read_bytes())
         else:
-            code = 0  # a starved machine, and no finding
-    # Coverage of before the first input of this piece counts too: the corpus is read first.
+            code = 0  # the machine was overloaded, which is not a finding
+    # libFuzzer reads the corpus first, so this includes the coverage of earlier rounds.
     covered = [int(n) for n in re.findall(r"\bcov: (\d+)", errors)]
     executed = re.findall(r"number_of_executed_units:\s*(\d+)", errors) or re.findall(r"^#(\d+)", errors, re.M)
     record = {
@@ -112,20 +112,20 @@ def piece(target: str, seconds: float) -> dict[str, Any]:
 
 
 def _hangs(target: str, file: Path) -> bool:
-    """Whether this input takes too much processor time. How long it took on a busy machine says nothing."""
+    """Return whether the input exceeds a CPU time limit. Wall-clock time is unreliable on a busy machine."""
     once = (
-        f"import resource, sys; resource.setrlimit(resource.RLIMIT_CPU, ({2 * ONE_INPUT}, {2 * ONE_INPUT}))\n"
+        f"import resource, sys; resource.setrlimit(resource.RLIMIT_CPU, ({2 * INPUT_TIMEOUT}, {2 * INPUT_TIMEOUT}))\n"
         "from tests.fuzz.targets import TARGETS; TARGETS[sys.argv[1]].run(open(sys.argv[2], 'rb').read())"
     )
     done = subprocess.run([sys.executable, "-c", once, target, str(file)], cwd=ROOT, capture_output=True, check=False)
     return done.returncode in (-signal.SIGXCPU, -signal.SIGKILL)
 
 
-def _run(words: list[str], limit: float) -> tuple[str, int | None]:
-    """What it said, and its exit code: None when it did not end."""
+def _run(command: list[str], limit: float) -> tuple[str, int | None]:
+    """Run a command. Return its stderr and its exit code, which is None after a timeout."""
     try:
         done = subprocess.run(
-            words, cwd=ROOT, capture_output=True, text=True, errors="replace", check=False, timeout=limit
+            command, cwd=ROOT, capture_output=True, text=True, errors="replace", check=False, timeout=limit
         )
     except subprocess.TimeoutExpired as error:
         return (error.stderr or b"").decode(errors="replace"), None
@@ -140,19 +140,19 @@ def _longest(target: str) -> int:
 
 def fuzz(targets: list[str], minutes: float) -> int:
     end = time.monotonic() + minutes * 60
-    bad = 0
+    failures = 0
     while (left := end - time.monotonic()) > 5:
         for target in targets:
-            seconds = min(PIECE, max(5.0, left / len(targets)), end - time.monotonic())
+            seconds = min(ROUND_SECONDS, max(5.0, left / len(targets)), end - time.monotonic())
             if seconds < 1:
                 break
-            record = piece(target, seconds)
+            record = run_round(target, seconds)
             shown = {k: v for k, v in record.items() if k != "tail"}
             print(json.dumps(shown), flush=True)
             if record["exit"]:
-                bad += 1
+                failures += 1
                 print(record.get("tail", ""), file=sys.stderr, flush=True)
-    return bad
+    return failures
 
 
 def report() -> None:
@@ -161,15 +161,15 @@ def report() -> None:
         record = json.loads(line)
         total[record["target"]].append(record)
     print(f"{'target':14} {'minutes':>8} {'executions':>11} {'coverage':>9} {'corpus':>7} {'findings':>9}")
-    for target, some in sorted(total.items()):
-        minutes = sum(r["seconds"] for r in some) / 60
-        executions = sum(r["executions"] for r in some)
-        findings = sum(len(r["findings"]) for r in some)
+    for target, records in sorted(total.items()):
+        minutes = sum(r["seconds"] for r in records) / 60
+        executions = sum(r["executions"] for r in records)
+        findings = sum(len(r["findings"]) for r in records)
         print(
-            f"{target:14} {minutes:8.1f} {executions:11} {max(r['coverage'] for r in some):9} "
-            f"{some[-1]['corpus']:7} {findings:9}"
+            f"{target:14} {minutes:8.1f} {executions:11} {max(r['coverage'] for r in records):9} "
+            f"{records[-1]['corpus']:7} {findings:9}"
         )
-    every = [r for some in total.values() for r in some]
+    every = [r for records in total.values() for r in records]
     print(
         f"{'all':14} {sum(r['seconds'] for r in every) / 60:8.1f} {sum(r['executions'] for r in every):11} "
         f"{'':9} {'':7} {sum(len(r['findings']) for r in every):9}"
@@ -177,7 +177,7 @@ def report() -> None:
 
 
 def minimise(targets: list[str]) -> None:
-    """The fewest inputs that reach what all of them reach, by libFuzzer's merge, into the corpus of the repository."""
+    """Replace the committed corpus with a minimal set of inputs, using libFuzzer's merge."""
     for target in targets:
         grown = OUT / "corpus" / target
         kept = OUT / "merged" / target
@@ -189,10 +189,10 @@ def minimise(targets: list[str]) -> None:
             ],
             cwd=ROOT, capture_output=True, check=False, timeout=1200,
         )  # fmt: skip
-        smallest = sorted(kept.iterdir(), key=lambda p: p.stat().st_size)[:KEPT]
+        smallest = sorted(kept.iterdir(), key=lambda p: p.stat().st_size)[:MAX_CORPUS_INPUTS]
         (CORPUS / target).mkdir(parents=True, exist_ok=True)
         for old in (CORPUS / target).iterdir():
-            if not old.name.startswith("found-"):  # what once broke a property stays
+            if not old.name.startswith("found-"):  # keep regression inputs
                 old.unlink()
         for path in smallest:
             (CORPUS / target / path.name[:16]).write_bytes(path.read_bytes())
@@ -210,17 +210,17 @@ def main() -> None:
     parser.add_argument("--target", action="append", choices=sorted(TARGETS))
     parser.add_argument("--report", action="store_true")
     parser.add_argument("--minimise", action="store_true")
-    given = parser.parse_args()
-    targets = given.target or list(TARGETS)
+    args = parser.parse_args()
+    targets = args.target or list(TARGETS)
     os.environ["PYTHONPATH"] = f"{ROOT / 'operator'}{os.pathsep}{ROOT}"
-    if given.report:
+    if args.report:
         report()
-    elif given.minimise:
+    elif args.minimise:
         minimise(targets)
     else:
-        bad = fuzz(targets, given.minutes)
+        failures = fuzz(targets, args.minutes)
         report()
-        sys.exit(1 if bad else 0)
+        sys.exit(1 if failures else 0)
 
 
 if __name__ == "__main__":

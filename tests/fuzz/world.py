@@ -1,7 +1,7 @@
-"""A small store, the same on every machine and in every run: what the fuzzer alters, and what must come out of it.
+"""Build the small, deterministic stores that the fuzzer alters, and the data that readers must return.
 
-It holds two physical backups, a logical one, a piece of a WAL archive, all sealed, and one physical and one logical
-backup in the clear. Everything random comes from a counter, so that an input of the corpus means the same tomorrow.
+The encrypted store has two physical backups, a logical backup and some WAL. The unencrypted store has one backup of
+each kind. All random bytes come from a counter, so corpus inputs keep their meaning on every machine and in every run.
 """
 
 from __future__ import annotations
@@ -45,7 +45,7 @@ THEN = datetime(2026, 1, 15, 2, tzinfo=UTC)
 
 
 class Memory:
-    """A store in a dictionary: what is fuzzed is who reads it."""
+    """An in-memory store. Only its readers are fuzzed."""
 
     address = "memory"
 
@@ -110,7 +110,7 @@ class MemoryUpload:
 
 @dataclass(frozen=True)
 class World:
-    """`sealed` and `clear` are stores by their keys. `texts` and `trees` say by backup id what a restore gives."""
+    """`sealed` and `clear` map object keys to content. `texts` and `trees` map backup IDs to the restored data."""
 
     sealed: dict[str, bytes]
     clear: dict[str, bytes]
@@ -122,8 +122,8 @@ class World:
 
 
 @contextmanager
-def _no_chance(seed: bytes) -> Iterator[None]:
-    """Random bytes that are always the same."""
+def _deterministic_secrets(seed: bytes) -> Iterator[None]:
+    """Make `secrets` return reproducible bytes."""
     numbers = itertools.count()
 
     def token(size: int = 32) -> bytes:
@@ -153,7 +153,7 @@ ORIGIN = Origin(
 
 
 def build() -> World:
-    with _no_chance(b"matriarch"):
+    with _deterministic_secrets(b"matriarch"):
         sealed = Memory()
         clear = Memory()
         texts: dict[str, bytes] = {}
@@ -302,7 +302,7 @@ def _finish(store: Memory, body: Body, details: Details, dek: Dek | None, plain:
 
 
 def segment(name: WalName) -> bytes:
-    """A segment that passes for one, of little content."""
+    """Build a mostly empty segment with a valid header."""
     head = struct.pack("=HHIQI4xQII", 0xD116, 2, name.timeline, name.start, 0, SYSTEM, SEGMENT_SIZE, PAGE_SIZE)
     noise = hashlib.shake_128(name.text.encode()).digest(70_000)
     return head + noise + bytes(SEGMENT_SIZE - len(head) - len(noise))
@@ -332,6 +332,6 @@ def small_object(data: bytes, log2: int = 10) -> bytes:
 
 
 def small_objects() -> dict[bytes, bytes]:
-    """Sealed → plain."""
-    with _no_chance(b"objects"):
+    """Map small sealed objects to their plaintext."""
+    with _deterministic_secrets(b"objects"):
         return {small_object(p): p for p in (b"", b"a", bytes(range(256)) * 12, hashlib.shake_128(b"1").digest(2048))}

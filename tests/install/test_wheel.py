@@ -103,7 +103,7 @@ def test_the_released_extras_stay_valid(wheel: Path) -> None:
     assert set(metadata.get_all("Provides-Extra", [])) >= {"cli", "operator", "postgres", "dev"}
 
 
-def test_a_directory_backup_says_that_the_c_library_is_missing(scripts, tmp_path):
+def test_directory_backup_reports_missing_c_library(scripts, tmp_path):
     url = f"postgresql:///app?host={tmp_path}"  # no server listens there
     options = ("--store", tmp_path, "--format", "directory")
     assert "C library" in execute(scripts / "matriarch", "backup", "--url", url, *options, home=tmp_path).stderr

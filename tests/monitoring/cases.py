@@ -1,7 +1,7 @@
-"""For each alert: the value that means trouble, the nearest one that does not, and what the alert says.
+"""For each alert: metric values that fire it, the nearest values that do not, and its summary.
 
-Both lie on either side of the limit. Times are those of a Prometheus that began at 0, so a backup that is 24 hours old
-at minute 0 ended at -86400, and one that stays that old ends a minute later each minute.
+The two sets of values lie just on either side of the threshold. Prometheus's clock starts at 0, so a backup that is 24
+hours old at minute 0 finished at -86400. To keep that age, its timestamp advances by 60 each minute.
 """
 
 from __future__ import annotations
@@ -20,60 +20,77 @@ SCHEDULE = {**PLACE, "schedule": "nightly"}
 
 @dataclass(frozen=True, slots=True)
 class Case:
-    """`trouble` and `well`: figures by full name, None where it is not exported; `about`: the labels of the figures."""
+    """One scenario for an alert.
+
+    `firing` and `healthy` map series names to values, or to None if the series is not exported. `labels` are added to
+    each series.
+    """
 
     alert: str
     severity: str
-    trouble: Mapping[str, Value | None]
-    well: Mapping[str, Value | None]
+    firing: Mapping[str, Value | None]
+    healthy: Mapping[str, Value | None]
     summary: str
-    about: Mapping[str, str] = field(default_factory=lambda: PLACE)
-    what: str = ""
+    labels: Mapping[str, str] = field(default_factory=lambda: PLACE)
+    variant: str = ""
 
     @property
     def name(self) -> str:
-        return f"{self.alert}-{self.what}" if self.what else self.alert
+        return f"{self.alert}-{self.variant}" if self.variant else self.alert
 
 
-def _flag(alert: str, severity: str, figure: str, summary: str, about: Mapping[str, str] = PLACE) -> Case:
-    return Case(alert, severity, {figure: YES}, {figure: NO}, summary, about)
+def _flag(alert: str, severity: str, metric: str, summary: str, labels: Mapping[str, str] = PLACE) -> Case:
+    return Case(alert, severity, {metric: YES}, {metric: NO}, summary, labels)
 
 
 def condition(kind: str, status: str, reason: str) -> str:
     return f'matriarch_cluster_condition{{type="{kind}",status="{status}",reason="{reason}"}}'
 
 
-OLD = {"matriarch_cluster_new": NO}
-SERVES = {condition("Available", "True", "PrimaryServes"): YES, **OLD}
-GONE = {condition("Available", "False", "FailingOver"): YES, **OLD}
-FOLLOWS = {condition("Available", "False", "ReplicaCluster"): YES, **OLD}
+ESTABLISHED = {"matriarch_cluster_new": NO}
+SERVES = {condition("Available", "True", "PrimaryServes"): YES, **ESTABLISHED}
+NO_PRIMARY = {condition("Available", "False", "FailingOver"): YES, **ESTABLISHED}
+FOLLOWS = {condition("Available", "False", "ReplicaCluster"): YES, **ESTABLISHED}
 RESTORED = {condition("Restoring", "True", "RestoreInProgress"): YES}
 
 
-def _unavailable(what: str, trouble: Mapping[str, Value | None], well: Mapping[str, Value | None]) -> Case:
+def _unavailable(variant: str, firing: Mapping[str, Value | None], healthy: Mapping[str, Value | None]) -> Case:
     return Case(
-        "MatriarchClusterUnavailable", "critical", trouble, well, "prod/orders is not accepting writes.", what=what
+        "MatriarchClusterUnavailable",
+        "critical",
+        firing,
+        healthy,
+        "prod/orders is not accepting writes.",
+        variant=variant,
     )
 
 
 def _condition(
-    alert: str, severity: str, trouble: str, summary: str, **others: Mapping[str, Value | None]
+    alert: str, severity: str, firing: str, summary: str, **others: Mapping[str, Value | None]
 ) -> list[Case]:
-    """While the cluster serves; `others`: by what they are, states that are none of this alert's."""
+    """Build cases for a condition of a serving cluster. `others` names further states that must not fire the alert."""
     states = {"": SERVES, **others}
-    return [Case(alert, severity, {**SERVES, trouble: YES}, well, summary, what=what) for what, well in states.items()]
+    return [
+        Case(alert, severity, {**SERVES, firing: YES}, healthy, summary, variant=variant)
+        for variant, healthy in states.items()
+    ]
 
 
-def _not_archived(what: str, trouble: Mapping[str, Value | None], well: Mapping[str, Value | None]) -> Case:
+def _not_archived(variant: str, firing: Mapping[str, Value | None], healthy: Mapping[str, Value | None]) -> Case:
     failing = {"matriarch_wal_archive_failing": YES}
     summary = "WAL archiving is failing for prod/orders."
     return Case(
-        "MatriarchWalArchiveFailing", "critical", {**failing, **trouble}, {**failing, **well}, summary, what=what
+        "MatriarchWalArchiveFailing",
+        "critical",
+        {**failing, **firing},
+        {**failing, **healthy},
+        summary,
+        variant=variant,
     )
 
 
 _NO_STORE = condition("ArchivingWal", "False", "StoreUnavailable")
-_NO_WORD = condition("ArchivingWal", "Unknown", "NotStarted")
+_NOT_STARTED = condition("ArchivingWal", "Unknown", "NotStarted")
 _ALONE = condition("SyncDegraded", "True", "Alone")
 _NO_POOLER = condition("PoolerAvailable", "False", "NoPod")
 _TOO_FEW = condition("SyncDegraded", "True", "TooFewReplicas")
@@ -81,7 +98,7 @@ _NO_STREAM = condition("ReplicasHealthy", "False", "NoStream")
 _NO_SOURCE = condition("FollowsSource", "False", "NoStream")
 _STALLED = condition("Stalled", "True", "CertificatesUnreadable")
 
-OF_CLUSTERS = (
+CLUSTER_CASES = (
     *_condition(
         "MatriarchTablesUnprotected",
         "critical",
@@ -106,17 +123,19 @@ OF_CLUSTERS = (
         {condition("ArchivingWal", "False", "WaitingForRestart"): YES, **RESTORED},
         {"matriarch_wal_archive_failing": NO},
     ),
-    _unavailable("no-primary", GONE, SERVES),
+    _unavailable("no-primary", NO_PRIMARY, SERVES),
     _unavailable("commits-wait", {**SERVES, _TOO_FEW: YES}, {**SERVES, _ALONE: YES}),
-    _unavailable("a-new-one", GONE, {condition("Available", "False", "Creating"): YES, "matriarch_cluster_new": YES}),
-    _unavailable("restored-in-place", GONE, {**GONE, **RESTORED}),
-    _unavailable("replica-cluster", GONE, FOLLOWS),
+    _unavailable(
+        "new-cluster", NO_PRIMARY, {condition("Available", "False", "Creating"): YES, "matriarch_cluster_new": YES}
+    ),
+    _unavailable("restored-in-place", NO_PRIMARY, {**NO_PRIMARY, **RESTORED}),
+    _unavailable("replica-cluster", NO_PRIMARY, FOLLOWS),
     *_condition(
         "MatriarchClusterStalled",
         "warning",
         _STALLED,
         "prod/orders cannot reach its desired state and needs manual intervention.",
-        no_primary={**GONE, _STALLED: YES},
+        no_primary={**NO_PRIMARY, _STALLED: YES},
     ),
     *_condition(
         "MatriarchPossibleLoss",
@@ -143,7 +162,7 @@ OF_CLUSTERS = (
         "prod/orders has too few synchronous replicas: losing the primary could lose writes.",
         synchronous={**SERVES, condition("SyncDegraded", "False", "Synchronous"): YES},
         writes_stand={**SERVES, _TOO_FEW: YES},
-        no_primary={**GONE, _ALONE: YES},
+        no_primary={**NO_PRIMARY, _ALONE: YES},
         restored={**SERVES, **RESTORED, _ALONE: YES},
     ),
     *_condition(
@@ -152,7 +171,7 @@ OF_CLUSTERS = (
         _NO_STREAM,
         "A replica of prod/orders is not receiving WAL or needs repair.",
         healthy={**SERVES, condition("ReplicasHealthy", "True", "NothingFound"): YES},
-        no_primary={**GONE, _NO_STREAM: YES},
+        no_primary={**NO_PRIMARY, _NO_STREAM: YES},
         restored={**SERVES, **RESTORED, _NO_STREAM: YES},
     ),
     Case(
@@ -161,7 +180,7 @@ OF_CLUSTERS = (
         {**FOLLOWS, _NO_STREAM: YES},
         FOLLOWS,
         "A replica of prod/orders is not receiving WAL or needs repair.",
-        what="replica-cluster",
+        variant="replica-cluster",
     ),
     Case(
         "MatriarchReplicaLagging",
@@ -210,19 +229,19 @@ OF_CLUSTERS = (
             "MatriarchSourceNotFollowed",
             "warning",
             {**FOLLOWS, _NO_SOURCE: YES},
-            well,
+            healthy,
             "The replica cluster prod/orders is not receiving WAL from its source.",
-            what=what,
+            variant=variant,
         )
-        for what, well in {
+        for variant, healthy in {
             "": {**FOLLOWS, condition("FollowsSource", "True", "ReplayingArchive"): YES},
-            "a-new-one": {_NO_SOURCE: YES, "matriarch_cluster_new": YES},
+            "new-cluster": {_NO_SOURCE: YES, "matriarch_cluster_new": YES},
         }.items()
     ),
 )
 
 CASES = (
-    *OF_CLUSTERS,
+    *CLUSTER_CASES,
     Case(
         "MatriarchMetricsAbsent",
         "critical",
@@ -261,7 +280,7 @@ CASES = (
         {"matriarch_backup_last_success_timestamp_seconds": Value(-93601, 60), "matriarch_backup_running": YES},
         {"matriarch_backup_last_success_timestamp_seconds": Value(-93600, 60), "matriarch_backup_running": YES},
         "The newest backup of prod/orders is older than 24 hours.",
-        what="the-next-one-runs",
+        variant="the-next-one-runs",
     ),
     Case(
         "MatriarchBackupFailed",
@@ -282,7 +301,7 @@ CASES = (
         {"matriarch_backup_schedule_stalled": YES},
         {"matriarch_backup_schedule_stalled": NO},
         "Backups of prod/orders are failing, overdue or have never run.",
-        what="no-such-cluster",
+        variant="no-such-cluster",
     ),
     Case(
         "MatriarchBackupUnhealthy",
@@ -290,7 +309,7 @@ CASES = (
         {"matriarch_backup_unhealthy": YES},
         {"matriarch_backup_unhealthy": YES, condition("Hibernated", "True", "Hibernated"): YES},
         "Backups of prod/orders are failing, overdue or have never run.",
-        what="hibernated",
+        variant="hibernated",
     ),
     _flag(
         "MatriarchBackupKeyGone",
@@ -299,9 +318,9 @@ CASES = (
         "A backup encryption key of prod/orders is missing from its Secret.",
     ),
     _not_archived("", {**SERVES, _NO_STORE: YES}, {"matriarch_wal_archive_failing": NO}),
-    _not_archived("no-word", {**SERVES, _NO_WORD: YES}, {**GONE, **RESTORED, _NO_WORD: YES}),
+    _not_archived("not-started", {**SERVES, _NOT_STARTED: YES}, {**NO_PRIMARY, **RESTORED, _NOT_STARTED: YES}),
     _not_archived(
-        "restored-by-sql", {**SERVES, **RESTORED, _NO_STORE: YES}, {_NO_WORD: YES, "matriarch_cluster_new": YES}
+        "restored-by-sql", {**SERVES, **RESTORED, _NO_STORE: YES}, {_NOT_STARTED: YES, "matriarch_cluster_new": YES}
     ),
     Case(
         "MatriarchWalArchiveBehind",
@@ -335,7 +354,7 @@ CASES = (
         {"matriarch_wal_expiry_frozen_seconds": Value(259201), "matriarch_backup_store_look_failures": NO},
         {"matriarch_wal_expiry_frozen_seconds": Value(259200), "matriarch_backup_store_look_failures": NO},
         "Old WAL of prod/orders is not being deleted, or its store cannot be checked.",
-        what="in-doubt",
+        variant="in-doubt",
     ),
     Case(
         "MatriarchWalExpiryFrozen",
@@ -343,7 +362,7 @@ CASES = (
         {"matriarch_wal_expiry_frozen_seconds": NO, "matriarch_backup_store_look_failures": Value(3)},
         {"matriarch_wal_expiry_frozen_seconds": NO, "matriarch_backup_store_look_failures": Value(2)},
         "Old WAL of prod/orders is not being deleted, or its store cannot be checked.",
-        what="not-seen",
+        variant="not-seen",
     ),
     Case(
         "MatriarchWalExpiryFrozen",
@@ -351,7 +370,7 @@ CASES = (
         {"matriarch_wal_expiry_frozen_seconds": Value(259201), "matriarch_backup_store_look_failures": Value(3)},
         {"matriarch_wal_expiry_frozen_seconds": Value(259200), "matriarch_backup_store_look_failures": Value(2)},
         "Old WAL of prod/orders is not being deleted, or its store cannot be checked.",
-        what="both-and-still-one-alert",
+        variant="both-and-still-one-alert",
     ),
     _flag(
         "MatriarchDrillFailed",

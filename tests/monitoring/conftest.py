@@ -1,4 +1,4 @@
-"""promtool, built once; and the project's rules as the file that it reads."""
+"""Fixtures that build promtool once and write the project's rules to a file for it."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Prometheus's own rule engine (promtool), the project's rules as it reads them, and series for it to judge them on."""
+"""Run the project's alert rules in promtool, and build input series for them."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ _UNITS = {"": 0, "s": 0, "m": 1, "h": 60, "d": 1440}
 
 @dataclass(frozen=True, slots=True)
 class Rule:
-    """An alert; `after` in minutes."""
+    """An alerting rule. `after` is its `for` duration in minutes."""
 
     alert: str
     after: int
@@ -29,11 +29,11 @@ class Rule:
 
 
 def groups() -> list[Object]:
-    """Of all PrometheusRules, as a rules file has them."""
+    """Return the groups of all PrometheusRule manifests, in the format of a rules file."""
     found: list[Object] = []
     for path in sorted(FOLDER.glob("*.yaml")):
-        for one in yaml.safe_load_all(path.read_text()):
-            found += one["spec"]["groups"] if one["kind"] == "PrometheusRule" else []
+        for document in yaml.safe_load_all(path.read_text()):
+            found += document["spec"]["groups"] if document["kind"] == "PrometheusRule" else []
     return found
 
 
@@ -49,7 +49,7 @@ def metric_names(expression: str) -> set[str]:
 
 
 def minutes(duration: str) -> int:
-    """Of Prometheus's `30m` or `1h`; these rules are not finer."""
+    """Convert a Prometheus duration such as `30m` or `1h` to minutes. The rules use no finer unit."""
     match = re.fullmatch(r"(?:(\d+)([mhd]))?", duration)
     assert match, f"{duration} is not whole minutes"
     return int(match[1] or 0) * _UNITS[match[2] or ""]
@@ -62,13 +62,13 @@ class Engine:
     promtool: Path
     rules: Path
 
-    def run(self, *words: object, text: str | None = None) -> subprocess.CompletedProcess[str]:
+    def run(self, *arguments: object, text: str | None = None) -> subprocess.CompletedProcess[str]:
         return subprocess.run(
-            [self.promtool, *map(str, words)], input=text, text=True, capture_output=True, check=False, timeout=120
+            [self.promtool, *map(str, arguments)], input=text, text=True, capture_output=True, check=False, timeout=120
         )
 
     def judge(self, name: str, tests: Sequence[Object]) -> None:
-        """Fails with promtool's own words where an alert is not what a test expects."""
+        """Run rule tests, and fail with promtool's output if an expectation is not met."""
         file = self.rules.with_name(f"{name}.test.yaml")
         file.write_text(yaml.safe_dump({"rule_files": [str(self.rules)], "tests": list(tests)}, sort_keys=False))
         done = self.run("test", "rules", file)
@@ -76,14 +76,14 @@ class Engine:
 
 
 def series(name: str, labels: Mapping[str, str], values: str) -> Object:
-    """`name` may have labels of its own, as a selector has them."""
+    """Build an input series. `name` may include labels, as in a selector."""
     family, _, own = name.removesuffix("}").partition("{")
     inner = ",".join([*([own] if own else []), *(f'{key}="{value}"' for key, value in labels.items())])
     return {"series": f"{family}{{{inner}}}", "values": values}
 
 
 def expect(alert: str, at: int, *fired: Object) -> Object:
-    """What fires `at` minutes after the beginning, and nothing else by that alert."""
+    """Expect exactly the instances `fired` of `alert` at minute `at`."""
     return {"eval_time": f"{at}m", "alertname": alert, "exp_alerts": list(fired)}
 
 
@@ -93,20 +93,20 @@ def fires(labels: Mapping[str, str], annotations: Mapping[str, str]) -> Object:
 
 @dataclass(frozen=True, slots=True)
 class Value:
-    """A figure at minute 0, and what is added each minute."""
+    """A metric's value at minute 0, and its increase per minute."""
 
     start: int
     step: int = 0
 
 
 def line(phases: Iterable[tuple[int, Value | None]]) -> str:
-    """One sample each minute, phase after phase: (how many, what); None: the figure is gone, which a scrape marks."""
-    made: list[str] = []
+    """Render (minutes, value) phases as one sample per minute. A value of None marks the series as stale."""
+    samples: list[str] = []
     now = 0
     for count, value in phases:
         if count and value is None:
-            made += ["stale", *([f"_x{count - 1}"] if count > 1 else [])]
+            samples += ["stale", *([f"_x{count - 1}"] if count > 1 else [])]
         elif count and value is not None:
-            made.append(f"{value.start + value.step * now}+{value.step}x{count - 1}")
+            samples.append(f"{value.start + value.step * now}+{value.step}x{count - 1}")
         now += count
-    return " ".join(made)
+    return " ".join(samples)

@@ -58,20 +58,20 @@ def test_each_alert_has_its_runbook_and_no_runbook_is_left_over() -> None:
 @by_case
 def test_alert_fires_only_after_its_pending_period(engine: Engine, case: Case) -> None:
     pending = _pending_minutes(case)
-    trouble = _series(case, [(pending + 6, case.trouble)])
+    inputs = _series(case, [(pending + 6, case.firing)])
     early = [expect(case.alert, pending - 1)] if pending else []
     # A second, healthy cluster must not appear in the alert.
-    neighbour = {**case.about, "name" if "name" in case.about else "cluster": "billing"} if case.about else {}
+    neighbour = {**case.labels, "name" if "name" in case.labels else "cluster": "billing"} if case.labels else {}
     if neighbour:
-        trouble += _series(case, [(pending + 6, case.well)], about=neighbour)
+        inputs += _series(case, [(pending + 6, case.healthy)], about=neighbour)
     firing = [expect(case.alert, pending, _alert(case)), expect(case.alert, pending + 5, _alert(case))]
-    engine.judge(case.name, [_test([*trouble, *_active(case, pending + 6)], *early, *firing)])
+    engine.judge(case.name, [_test([*inputs, *_active(case, pending + 6)], *early, *firing)])
 
 
 @by_case
 def test_value_just_within_the_limit_does_not_fire(engine: Engine, case: Case) -> None:
     length = _pending_minutes(case) + 60
-    healthy = _series(case, [(length, case.well)])
+    healthy = _series(case, [(length, case.healthy)])
     expectations = [expect(case.alert, at) for at in range(0, length, 5)]
     engine.judge(case.name, [_test([*healthy, *_active(case, length)], *expectations)])
 
@@ -79,7 +79,7 @@ def test_value_just_within_the_limit_does_not_fire(engine: Engine, case: Case) -
 @by_case
 def test_alert_resolves_when_the_fault_ends(engine: Engine, case: Case) -> None:
     pending = _pending_minutes(case)
-    over = _series(case, [(pending + 5, case.trouble), (20, case.well)])
+    over = _series(case, [(pending + 5, case.firing), (20, case.healthy)])
     engine.judge(
         case.name,
         [
@@ -96,7 +96,7 @@ def test_alert_resolves_when_the_fault_ends(engine: Engine, case: Case) -> None:
 @pytest.mark.parametrize("case", [c for c in CASES if _pending_minutes(c)], ids=lambda c: c.name)
 def test_fault_shorter_than_pending_period_does_not_fire(engine: Engine, case: Case) -> None:
     pending = _pending_minutes(case)
-    short = _series(case, [(pending, case.trouble), (5, case.well), (pending, case.trouble), (5, case.well)])
+    short = _series(case, [(pending, case.firing), (5, case.healthy), (pending, case.firing), (5, case.healthy)])
     expectations = [expect(case.alert, at) for at in range(2 * pending + 10)]
     engine.judge(case.name, [_test([*short, *_active(case, 2 * pending + 10)], *expectations)])
 
@@ -106,8 +106,8 @@ def test_controller_failover_does_not_reset_the_alert(engine: Engine, case: Case
     """The metrics come from another Pod after the failover, but the fault and its duration are the same."""
     pending = _pending_minutes(case)
     half = max(pending // 2, 2)
-    moved = _series(case, [(half, case.trouble), (pending + 5 - half, _absent(case.trouble))], scraped=OLD)
-    moved += _series(case, [(half, _absent(case.trouble)), (pending + 5 - half, case.trouble)], scraped=NEW)
+    moved = _series(case, [(half, case.firing), (pending + 5 - half, _absent(case.firing))], scraped=OLD)
+    moved += _series(case, [(half, _absent(case.firing)), (pending + 5 - half, case.firing)], scraped=NEW)
     engine.judge(
         case.name,
         [
@@ -125,7 +125,7 @@ def test_missing_controller_fires_the_metrics_absent_alert(engine: Engine, case:
     absent = next(c for c in CASES if c.alert == ABSENT)
     pending = _pending_minutes(case)
     absent_delay = _pending_minutes(absent)
-    phases = [(pending + 5, case.trouble), (absent_delay + 5, _absent(case.trouble)), (pending + 5, case.trouble)]
+    phases = [(pending + 5, case.firing), (absent_delay + 5, _absent(case.firing)), (pending + 5, case.firing)]
     active = line([(pending + 5, Value(1)), (absent_delay + 5, None), (pending + 5, Value(1))])
     gone = pending + 5
     restored = pending + 5 + absent_delay + 5
@@ -168,7 +168,7 @@ def test_changed_reason_does_not_reset_the_pending_period(engine: Engine) -> Non
     case = next(c for c in CASES if c.alert == "MatriarchClusterUnavailable")
     later = {condition("Available", "False", "QuorumLost"): Value(1), "matriarch_cluster_new": Value(0)}
     pending = _pending_minutes(case)
-    given = _series(case, [(pending, case.trouble), (5, later)])
+    given = _series(case, [(pending, case.firing), (5, later)])
     engine.judge(
         "reasons", [_test(given, *(expect(case.alert, at, _alert(case)) for at in range(pending, pending + 5)))]
     )
@@ -193,12 +193,12 @@ def test_engine_rejects_a_wrong_expectation(engine: Engine, change: str) -> None
     else:
         wrong["exp_labels"]["schedule"] = "hourly"
     with pytest.raises(AssertionError, match="FAILED"):
-        engine.judge(f"wrong-{change}", [_test(_series(case, [(5, case.trouble)]), expect(case.alert, 1, wrong))])
+        engine.judge(f"wrong-{change}", [_test(_series(case, [(5, case.firing)]), expect(case.alert, 1, wrong))])
 
 
 def _alert(case: Case) -> Object:
     about = {"summary": case.summary, "runbook": f"docs/runbooks/{case.alert}.md"}
-    return fires({**case.about, "severity": case.severity}, about)
+    return fires({**case.labels, "severity": case.severity}, about)
 
 
 def _absent(metrics: Metrics) -> Metrics:
@@ -212,7 +212,7 @@ def _series(
     about: Mapping[str, str] | None = None,
     scraped: Mapping[str, str] = OLD,
 ) -> list[Object]:
-    labels = {**(case.about if about is None else about), **scraped}
+    labels = {**(case.labels if about is None else about), **scraped}
     names = sorted({name for _, metrics in phases for name in metrics})
     return [series(name, labels, line([(count, metrics.get(name)) for count, metrics in phases])) for name in names]
 

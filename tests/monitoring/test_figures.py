@@ -1,4 +1,4 @@
-"""What the controller really exports: Prometheus takes it, and the rules find in it what they are about."""
+"""Test that Prometheus accepts the controller's real metrics, and that the alert rules match them."""
 
 from __future__ import annotations
 
@@ -68,7 +68,7 @@ CONDITIONS = {
         "SyncDegraded": ("True", "Alone"),
     },
 }
-"""Of `orders` all is ill that can be while there is a primary; `lost` has none."""
+"""`orders` has every fault that is possible while a primary serves. `lost` has no primary."""
 STATUS_RULES = [rule for rule in rules() if rule.alert not in {case.alert for case in DATABASE_CASES}]
 """The rules that one scrape of the controller can fire."""
 _SAMPLE = re.compile(r"(\w+)(?:\{(.*)\})? (\S+)")
@@ -77,33 +77,32 @@ _LABEL = re.compile(r'(\w+)="([^"]*)"')
 
 @pytest.fixture
 async def exported(monkeypatch: pytest.MonkeyPatch) -> str:
-    """The answer to a scrape of an active controller: of two clusters, all is well with one, nothing with the other; a
-    third has no primary."""
+    """Scrape an active controller with a healthy cluster, an unhealthy one and one without a primary."""
     for name in ("reconciles", "events", "clusters", "schedules", "migrations", "search_indexes", "imports", "seen"):
         monkeypatch.setattr(METRICS, name, type(getattr(METRICS, name))())
     METRICS.reconciles["DatabaseCluster", "ok"] += 1
     METRICS.events["Pod"] += 1
-    for name, well in (("orders", False), ("billing", True)):
-        METRICS.clusters["prod", name] = _of_cluster(name, well=well)
-        METRICS.schedules["prod", name, "nightly"] = _of_schedule(well=well)
+    for name, healthy in (("orders", False), ("billing", True)):
+        METRICS.clusters["prod", name] = _cluster_gauges(name, healthy=healthy)
+        METRICS.schedules["prod", name, "nightly"] = _schedule_gauges(healthy=healthy)
         METRICS.migrations["prod", name, "shop"] = migration_gauges(
-            {"phase": "Complete" if well else "Failed", "history": {"pendingCount": 0 if well else 2}}
+            {"phase": "Complete" if healthy else "Failed", "history": {"pendingCount": 0 if healthy else 2}}
         )
-        index = {"rejectedDocuments": 0} if well else {"rejectedDocuments": 3, "behindSince": rfc3339(NOW - HOUR)}
+        index = {"rejectedDocuments": 0} if healthy else {"rejectedDocuments": 3, "behindSince": rfc3339(NOW - HOUR)}
         METRICS.search_indexes["prod", name, "items"] = search_gauges(index, "Streaming", SLOT, NOW)
-        following = {"phase": "Following", "lagBytes": 0, "retainedWalBytes": 0 if well else 900 << 20}
-        verdict = Verdict(Readiness.READY if well else Readiness.STALLED, "Following", "")
+        following = {"phase": "Following", "lagBytes": 0, "retainedWalBytes": 0 if healthy else 900 << 20}
+        verdict = Verdict(Readiness.READY if healthy else Readiness.STALLED, "Following", "")
         METRICS.imports["prod", name, "shop"] = import_gauges(following, verdict, "1Gi")
     feed = EventHandlers(lambda key, seconds: None, ["DatabaseCluster"], ("", ""))
     for name, conditions in CONDITIONS.items():
-        await feed._resource({"type": "MODIFIED"}, _shown(name, conditions))
+        await feed._resource({"type": "MODIFIED"}, _cluster_resource(name, conditions))
     await feed._resource({"type": "MODIFIED"}, _writers())
     queue = WorkQueue()
-    for name, well in (("shop", False), ("other", True)):
+    for name, healthy in (("shop", False), ("other", True)):
         key = Key("Restore", "prod", name)
         queue.retry(key)
         queue._failing[key] -= 901
-        if well:
+        if healthy:
             queue.forget(key)
     health = Health(queue, active=True)
     port = free_port("127.0.0.1")
@@ -119,30 +118,30 @@ async def exported(monkeypatch: pytest.MonkeyPatch) -> str:
         await health.close()
 
 
-def test_prometheus_takes_what_is_exported(engine: Engine, exported: str) -> None:
+def test_prometheus_accepts_exported_metrics(engine: Engine, exported: str) -> None:
     done = engine.run("check", "metrics", text=exported)
     assert (done.returncode, done.stdout, done.stderr) == (0, "", ""), exported
 
 
-def test_each_figure_says_what_it_is(exported: str) -> None:
+def test_every_metric_has_help_text(exported: str) -> None:
     names = {name for name, _, _ in _samples(exported)}
-    assert names == set(HELP), "a figure without a line in HELP, or one that this test does not bring about"
+    assert names == set(HELP), "a metric is missing from HELP, or this test does not produce it"
 
 
-def test_each_rule_names_figures_and_labels_that_are_exported(exported: str) -> None:
+def test_rules_use_only_exported_metrics_and_labels(exported: str) -> None:
     labels = {name: set(found) for name, found, _ in _samples(exported)}
     for rule in STATUS_RULES:
         used = metric_names(rule.spec["expr"])
         assert used
         assert used <= set(labels), rule.alert
         grouped = {word for by in re.findall(r"by \(([^)]*)\)", rule.spec["expr"]) for word in re.split(r",\s*", by)}
-        told = set(re.findall(r"\$labels\.(\w+)", json.dumps(rule.spec["annotations"])))
-        assert told <= grouped, rule.alert
+        referenced = set(re.findall(r"\$labels\.(\w+)", json.dumps(rule.spec["annotations"])))
+        assert referenced <= grouped, rule.alert
         assert all(grouped <= labels[name] for name in used), rule.alert
 
 
-def test_every_alert_fires_for_the_cluster_that_is_ill_and_for_no_other(engine: Engine, exported: str) -> None:
-    """The scrape itself, repeated each minute, is what the rules are given here."""
+def test_every_alert_fires_only_for_the_unhealthy_cluster(engine: Engine, exported: str) -> None:
+    """The rules are evaluated on the real scrape, repeated every minute."""
     length = max(rule.after for rule in STATUS_RULES) + 5
     now = int(NOW.timestamp())  # promtool's clock begins at 0
     given = [
@@ -155,25 +154,25 @@ def test_every_alert_fires_for_the_cluster_that_is_ill_and_for_no_other(engine: 
     ]
     expected = []
     for rule in STATUS_RULES:
-        about = {"namespace": "prod", "cluster": "orders"}
+        alert_labels = {"namespace": "prod", "cluster": "orders"}
         if rule.alert == "MatriarchClusterUnavailable":
-            about["cluster"] = "lost"
+            alert_labels["cluster"] = "lost"
         if "matriarch_writer_" in rule.spec["expr"]:
-            about["cluster"] = "writers"
+            alert_labels["cluster"] = "writers"
         if ", schedule)" in rule.spec["expr"]:
-            about["schedule"] = "nightly"
+            alert_labels["schedule"] = "nightly"
         if ", migration)" in rule.spec["expr"]:
-            about["migration"] = "shop"
+            alert_labels["migration"] = "shop"
         if "kind" in rule.spec["expr"]:
-            about = dict(RESOURCE)
-        told = {key: _filled(text, about) for key, text in rule.spec["annotations"].items()}
+            alert_labels = dict(RESOURCE)
+        annotations = {key: _expand_labels(text, alert_labels) for key, text in rule.spec["annotations"].items()}
         of_controller = rule.alert in ("MatriarchMetricsAbsent", "MatriarchControllerRestarts")
-        ill = [] if of_controller else [fires({**about, **rule.spec["labels"]}, told)]
-        expected.append(expect(rule.alert, rule.after + 1, *ill))
+        alerts = [] if of_controller else [fires({**alert_labels, **rule.spec["labels"]}, annotations)]
+        expected.append(expect(rule.alert, rule.after + 1, *alerts))
     engine.judge("exported", [{"interval": "1m", "input_series": given, "alert_rule_test": expected}])
 
 
-def test_a_cluster_of_which_nothing_is_known_raises_no_alert(engine: Engine) -> None:
+def test_cluster_without_status_raises_no_alert(engine: Engine) -> None:
     nothing = {**metrics_backup.backup_gauges({}, {}, []), **metrics_cluster.cluster_gauges({}).gauges}
     assert drill_status.drill_gauges({}, asked=True, overdue=False) == {}
     given = [series(n, {"namespace": "prod", "cluster": "new"}, f"{value}+0x90") for n, value in nothing.items()]
@@ -184,7 +183,7 @@ def test_a_cluster_of_which_nothing_is_known_raises_no_alert(engine: Engine) -> 
 
 def test_a_hibernated_cluster_raises_no_alert(engine: Engine) -> None:
     stopped = hibernation_conditions(HIBERNATED, stopped=True)
-    resource = _shown(
+    resource = _cluster_resource(
         "orders", {c.type: (c.status, c.reason) for c in stopped} | {"BackupHealthy": ("False", "NoBackup")}
     )
     resource["metadata"]["creationTimestamp"] = "1969-01-01T00:00:00Z"
@@ -196,14 +195,14 @@ def test_a_hibernated_cluster_raises_no_alert(engine: Engine) -> None:
     engine.judge("hibernated", [{"interval": "1m", "input_series": given, "alert_rule_test": quiet}])
 
 
-def _shown(name: str, conditions: dict[str, tuple[str, str]]) -> Object:
-    told = [{"type": kind, "status": status, "reason": reason} for kind, (status, reason) in conditions.items()]
+def _cluster_resource(name: str, conditions: dict[str, tuple[str, str]]) -> Object:
+    entries = [{"type": kind, "status": status, "reason": reason} for kind, (status, reason) in conditions.items()]
     return {
         "kind": "DatabaseCluster",
         "metadata": {"namespace": "prod", "name": name, "creationTimestamp": rfc3339(NOW)},
         "spec": {"instances": 3},
         "status": {
-            "conditions": told,
+            "conditions": entries,
             "systemIdentifier": "7",
             "readyInstances": 1,
             "leadership": {"epoch": 4},
@@ -214,7 +213,7 @@ def _shown(name: str, conditions: dict[str, tuple[str, str]]) -> Object:
 
 def _writers() -> Object:
     """Return a multi-primary cluster with a broken link, divergent rows and an orphan."""
-    resource = _shown("writers", {})
+    resource = _cluster_resource("writers", {})
     resource["status"] |= {
         "topology": {"members": [{"ready": True, "state": "Active"}] * 2, "links": [{"up": False}, {"up": True}]},
         "comparison": {"result": {"comparedAt": rfc3339(NOW), "divergentRows": 2, "orphanedRows": 1}},
@@ -222,30 +221,30 @@ def _writers() -> Object:
     return resource
 
 
-def _of_cluster(name: str, *, well: bool) -> dict[str, float]:
-    """As the controller puts it together, from statuses as it and the agents write them."""
-    ended = NOW - HOUR if well else NOW - 48 * HOUR
-    archiving = {"type": "ArchivingWal", "status": str(well), "reason": "X", "lastTransitionTime": rfc3339(ended)}
+def _cluster_gauges(name: str, *, healthy: bool) -> dict[str, float]:
+    """Compute a cluster's gauges as the controller does, from realistic statuses."""
+    ended = NOW - HOUR if healthy else NOW - 48 * HOUR
+    archiving = {"type": "ArchivingWal", "status": str(healthy), "reason": "X", "lastTransitionTime": rfc3339(ended)}
     status: Object = {
         "systemIdentifier": "1",
         "conditions": [archiving],
         "walArchive": {
-            "pending": 0 if well else 9,
-            "oldestPendingSeconds": 0 if well else 900,
+            "pending": 0 if healthy else 9,
+            "oldestPendingSeconds": 0 if healthy else 900,
             "lastStoredAt": rfc3339(ended),
         },
         "instanceStatuses": [
             {"name": f"{name}-1", "summariesBehindBytes": 0},
-            {"name": f"{name}-2", "summariesBehindBytes": 0 if well else 1 << 30},
+            {"name": f"{name}-2", "summariesBehindBytes": 0 if healthy else 1 << 30},
             {"name": f"{name}-3"},
         ],
     }
     gap = {"since": rfc3339(NOW - HOUR), "lacking": "000000010000000000000007 is missing."}
-    wal: Object = {} if well else {"frozenSince": rfc3339(NOW - 96 * HOUR), "gaps": [gap]}
+    wal: Object = {} if healthy else {"frozenSince": rfc3339(NOW - 96 * HOUR), "gaps": [gap]}
     summary: Object = {
         "lastSuccessAt": rfc3339(ended),
-        "lastFailureAt": rfc3339(NOW - 50 * HOUR if well else NOW),
-        "stores": [{"name": "offsite", "lost": [] if well else ["x"], "failures": 0 if well else 4, "wal": wal}],
+        "lastFailureAt": rfc3339(NOW - 50 * HOUR if healthy else NOW),
+        "stores": [{"name": "offsite", "lost": [] if healthy else ["x"], "failures": 0 if healthy else 4, "wal": wal}],
     }
     where = {"store": _resource()["spec"]["backup"]["stores"][0], "folder": f"prod/{name}-1"}
     backup = {
@@ -253,23 +252,23 @@ def _of_cluster(name: str, *, well: bool) -> dict[str, float]:
         "spec": {"cluster": name, "method": "physical"},
         "status": {"phase": "Complete", "startedAt": rfc3339(ended), "finishedAt": rfc3339(ended), **where},
     }
-    healthy = ("True", "BackedUp") if well else ("False", "Overdue")
-    found = metrics_backup.backup_gauges(status, summary, [backup], healthy, NOW, key_gone=not well)
-    return {**found, **objectives.evaluate_objectives(_around(name, status, backup, well=well)).figures}
+    backup_condition = ("True", "BackedUp") if healthy else ("False", "Overdue")
+    found = metrics_backup.backup_gauges(status, summary, [backup], backup_condition, NOW, key_gone=not healthy)
+    return {**found, **objectives.evaluate_objectives(_backup_context(name, status, backup, healthy=healthy)).figures}
 
 
-def _of_schedule(*, well: bool) -> dict[str, float]:
-    stalled = {"matriarch_backup_schedule_stalled": float(not well)}
-    return {**drill_status.drill_gauges(_drills(well=well), asked=True, overdue=not well), **stalled}
+def _schedule_gauges(*, healthy: bool) -> dict[str, float]:
+    stalled = {"matriarch_backup_schedule_stalled": float(not healthy)}
+    return {**drill_status.drill_gauges(_drills(healthy=healthy), asked=True, overdue=not healthy), **stalled}
 
 
-def _drills(*, well: bool) -> Object:
+def _drills(*, healthy: bool) -> Object:
     good: Object = {
         "result": "Passed", "finishedAt": rfc3339(NOW - HOUR), "downloadSeconds": 3.5, "replaySeconds": 9.0,
         "checkSeconds": 2.0, "rtoSeconds": 12.5, "rpoSeconds": 41.0,
     }  # fmt: skip
     failed = {"result": "Failed", "reason": "WalMissing", "finishedAt": rfc3339(NOW)}
-    return {"lastDrill": good if well else failed, "drills": [good] if well else [failed, good]}
+    return {"lastDrill": good if healthy else failed, "drills": [good] if healthy else [failed, good]}
 
 
 def _resource() -> Object:
@@ -277,10 +276,10 @@ def _resource() -> Object:
     return found
 
 
-def _around(name: str, status: Object, backup: Object, *, well: bool) -> BackupContext:
+def _backup_context(name: str, status: Object, backup: Object, *, healthy: bool) -> BackupContext:
     resource = _resource() | {"metadata": {"name": name, "namespace": "prod"}, "status": status}
     cluster = DatabaseCluster.model_validate(resource)
-    schedule = {"metadata": {"name": "nightly"}, "spec": {"cluster": name}, "status": _drills(well=well)}
+    schedule = {"metadata": {"name": "nightly"}, "spec": {"cluster": name}, "status": _drills(healthy=healthy)}
     return BackupContext(
         namespace="prod",
         name=name,
@@ -296,15 +295,15 @@ def _around(name: str, status: Object, backup: Object, *, well: bool) -> BackupC
 
 
 def _samples(text: str) -> list[tuple[str, dict[str, str], str]]:
-    """(name, labels, value) of each line that is one; everything else is said to begin with #."""
+    """Parse a scrape into (name, labels, value) tuples. Every line must be a sample or a comment."""
     found: list[tuple[str, dict[str, str], str]] = []
-    for one in text.splitlines():
-        if not one.startswith("#"):
-            match = _SAMPLE.fullmatch(one)
-            assert match, one
+    for line in text.splitlines():
+        if not line.startswith("#"):
+            match = _SAMPLE.fullmatch(line)
+            assert match, line
             found.append((match[1], dict(_LABEL.findall(match[2] or "")), match[3]))
     return found
 
 
-def _filled(text: str, labels: dict[str, Any]) -> str:
+def _expand_labels(text: str, labels: dict[str, Any]) -> str:
     return re.sub(r"\{\{ \$labels\.(\w+) \}\}", lambda m: str(labels[m[1]]), text)

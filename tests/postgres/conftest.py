@@ -1,4 +1,4 @@
-"""What tests with real PostgreSQL and without Kubernetes share: the file system of the image that ships."""
+"""Fixtures for tests that run PostgreSQL from the shipped image's file system, without Kubernetes."""
 
 from __future__ import annotations
 
@@ -24,15 +24,15 @@ def pg_rootfs() -> rootfs.Rootfs:
 
 @pytest.fixture(scope="session")
 def pg_template(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """Where the first test that needs one leaves an initialised data directory for the others."""
+    """The path of a shared data directory, which the first test that needs it initialises."""
     return tmp_path_factory.mktemp("template") / "pgdata"
 
 
 @pytest.fixture
 async def box(pg_rootfs: rootfs.Rootfs, pg_template: Path) -> AsyncIterator[Box]:
-    """A place for PostgreSQL members on this machine, gone with all their processes at the end."""
-    place = make_box(pg_rootfs.path, pg_template)
+    """Yield a box for local PostgreSQL members, and remove it with all its processes afterwards."""
+    new_box = make_box(pg_rootfs.path, pg_template)
     try:
-        yield place
+        yield new_box
     finally:
-        await place.close()
+        await new_box.close()

@@ -1,8 +1,8 @@
-"""Members on this machine: each a real PostgreSQL of the image that ships, with TLS, on a loopback address of its own.
+"""Local cluster members. Each is a real PostgreSQL server from the shipped image, with TLS and a loopback address.
 
-Programs of the image run in its root file system by a user namespace in which this process's user is the image's
-`postgres`. So files, signals, `/proc` and the local socket look to the code under test as they do in a pod, where
-agent and server are one user, and nothing needs to be copied or run as somebody else.
+The image's programs run in its root file system, in a user namespace that maps this process's user to the image's
+`postgres`. The code under test therefore sees files, signals, `/proc` and the local socket as in a Pod, where the agent
+and the server share a user. Nothing has to be copied or run as another user.
 """
 
 from __future__ import annotations
@@ -44,7 +44,8 @@ TOOLS = (
     "pg_receivewal", "pg_recvlogical", "psql", "pg_dump",
 )  # fmt: skip
 
-# A first line for Python itself ends at a space in its path: the shell starts it, and Python reads a string there.
+# A shebang cannot contain a path with spaces. The shell starts Python instead, from a line that Python reads as a
+# string.
 _ENTER = """\
 #!/bin/sh
 '''exec' "{python}" -IS "$0" "$@"
@@ -78,7 +79,7 @@ class Spawner:
         if self.child is not None:
             self.child.wait(timeout)  # it has ended, or it would not be started again
         with self.log.open("ab") as log:
-            self.child = subprocess.Popen(  # noqa: ASYNC220 - asyncio's would end with its loop
+            self.child = subprocess.Popen(  # noqa: ASYNC220 - an asyncio subprocess would end with its loop
                 argv, env=dict(env), stdin=subprocess.DEVNULL, stdout=log, stderr=log, start_new_session=True
             )
         return self.child.pid
@@ -86,7 +87,7 @@ class Spawner:
 
 @dataclass
 class Box:
-    """A place for members, and the CA that they share."""
+    """A directory of members, and the CA that they share."""
 
     root: Path
     bin: Path
@@ -161,13 +162,13 @@ class Member:
         self.server = self.new_agent()
 
     async def restart_agent(self) -> None:
-        """As after a crash of the agent: nothing remembered but what lies on the disk and what is configured."""
+        """Simulate an agent crash, which keeps only the files and the configuration."""
         await self.server.close()
         self.server = self.new_agent()
         await self.server.datadir.recover_interrupted()
 
     def new_agent(self) -> Server:
-        server = Server(self.paths, self.identity, self.spawner)  # type: ignore[arg-type]  # all it needs of one
+        server = Server(self.paths, self.identity, self.spawner)  # type: ignore[arg-type]  # partial fake
         server.handle.settings = self.settings
         server.handle.sessions.port = self.settings.port
         return server
@@ -201,7 +202,7 @@ class Member:
         ).stdout.strip()
 
     def identify(self) -> int:
-        """PostgreSQL's own word on the timeline of what is replayed; only the replication protocol has it."""
+        """Return the replay timeline, which PostgreSQL reports only through the replication protocol."""
         tls = self.paths.tls
         connection = (
             f"host={self.instance} hostaddr={self.address} port={self.box.port} user=matriarch_clone replication=true "
@@ -215,8 +216,11 @@ class Member:
         return [] if pid is None else [p.pid for p in processes.children(pid) if word in processes.title(p.pid)]
 
     def kill(self) -> None:
-        """SIGKILL of the postmaster and all that is left of it, at once: the kernel wakes stopped children of a dead
-        parent, and a sender would send what it held back. So the postmaster stands still and goes last."""
+        """Kill the postmaster and all its children with SIGKILL.
+
+        The postmaster is frozen first and killed last. Otherwise the kernel would wake its stopped children, and a WAL
+        sender would send the data that it had held back.
+        """
         child = self.spawner.child
         postmaster = [child.pid] if child is not None and child.poll() is None else []
         for pid in postmaster:
@@ -278,7 +282,7 @@ class Authority:
 
 
 def make_box(rootfs: Path, template: Path, version: str = POSTGRES_VERSION) -> Box:
-    """A new place under /tmp, which must be a disk: sockets need short paths, and fsync must mean something."""
+    """Create a box under /tmp, because sockets need short paths. /tmp must be a disk, so that fsync has an effect."""
     root = Path(tempfile.mkdtemp(prefix="pgbox", dir="/tmp"))
     root.chmod(0o755)
     bin_folder = root / "bin"

@@ -1,4 +1,4 @@
-"""PgBouncer of the image before two real servers, with its gate, and a Service that leads to one of them."""
+"""Fixtures that run the image's PgBouncer and its gate in front of two real servers, through a fake Service."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from tests.postgres.pgbox import Box, Member, eventually, streaming
 
 
 class Service:
-    """A Service of Kubernetes: an address that leads to one member, or refuses."""
+    """A fake Kubernetes Service: a TCP proxy to `target` that closes new connections if there is none."""
 
     def __init__(self) -> None:
         self.target: Member | None = None
@@ -51,9 +51,12 @@ class Service:
             await asyncio.sleep(self.delay)
             if self.target is None:
                 return
-            there, back = await asyncio.open_connection(self.target.address, self.target.box.port)
-            ends.append(back)
-            pumps = [asyncio.create_task(_pump(reader, back)), asyncio.create_task(_pump(there, writer))]
+            server_reader, server_writer = await asyncio.open_connection(self.target.address, self.target.box.port)
+            ends.append(server_writer)
+            pumps = [
+                asyncio.create_task(_pump(reader, server_writer)),
+                asyncio.create_task(_pump(server_reader, writer)),
+            ]
             await asyncio.wait(pumps, return_when=asyncio.FIRST_COMPLETED)
         except (OSError, asyncio.CancelledError):
             return
@@ -86,10 +89,10 @@ class Pooler:
     clients: list[asyncpg.Connection[asyncpg.Record]] = field(default_factory=list)
 
     async def connect(
-        self, user: str = "app", password: str = "secret", **more: object
+        self, user: str = "app", password: str = "secret", **options: object
     ) -> asyncpg.Connection[asyncpg.Record]:
         client: asyncpg.Connection[asyncpg.Record] = await asyncpg.connect(
-            host="127.0.0.1", port=self.port, user=user, password=password, database="app", ssl="require", **more
+            host="127.0.0.1", port=self.port, user=user, password=password, database="app", ssl="require", **options
         )
         self.clients.append(client)
         return client
@@ -99,11 +102,18 @@ class Pooler:
 
 
 def write_settings(
-    folder: Path, port: int, service: Service, mode: str, *, reset: bool = False, size: int = 10, **more: dict[str, str]
+    folder: Path,
+    port: int,
+    service: Service,
+    mode: str,
+    *,
+    reset: bool = False,
+    size: int = 10,
+    **options: dict[str, str],
 ) -> Path:
     pool = Pool(
         host="127.0.0.1", mode=mode, minimum=min(2, size), maximum=size, clients=100,
-        acquire=30_000, connect=30_000, idle=30_000, lifetime=3_600_000, reset=reset, **more,
+        acquire=30_000, connect=30_000, idle=30_000, lifetime=3_600_000, reset=reset, **options,
     )  # fmt: skip
     text = render(pool, socket_dir=str(folder), tls_folder=str(folder))
     text = text.replace("port=5432", f"port={service.port}").replace("listen_port = 5432", f"listen_port = {port}")
@@ -134,7 +144,7 @@ async def pair(box: Box) -> tuple[Member, Member]:
 async def pooler(
     box: Box, pair: tuple[Member, Member], service: Service, request: pytest.FixtureRequest
 ) -> AsyncIterator[Pooler]:
-    """Its parameter is the pool's mode."""
+    """Run PgBouncer. The fixture's optional parameter is the pool mode."""
     service.target = pair[0]
     folder = box.root / "pooler"
     folder.mkdir()

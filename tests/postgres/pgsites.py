@@ -1,7 +1,7 @@
-"""Sites on this machine, which stream from each other: their instances, and the agents that drive them.
+"""Local sites that stream from each other, with their instances and agents.
 
-The agent's loop is the real one, and so is PostgreSQL. The API server is a dictionary with its compare-and-swap, and
-each cluster has one instance at first, so there is no heartbeat and nobody to ask.
+The agent's loop and PostgreSQL are real. The API server is a dictionary with compare-and-swap. Each cluster starts with
+one instance, so it has no heartbeat and no peers.
 """
 
 from __future__ import annotations
@@ -46,12 +46,15 @@ from tests.postgres.replica_cluster.credentials import mount
 
 
 class Api:
-    """One cluster's Lease. With `lose`, that many answers to writes are lost after they landed; none comes while
-    `away`."""
+    """A fake API server that holds one cluster's Lease.
+
+    The next `responses_to_lose` writes are applied, but their responses are lost. While `unavailable` is set, every
+    request fails.
+    """
 
     def __init__(self, state: LeaseState) -> None:
-        self.lose = 0
-        self.away = False
+        self.responses_to_lose = 0
+        self.unavailable = False
         self.seen: Leases | None = None
         self.object = lease_codec.to_manifest(
             state, cluster="c", namespace="n", renew_time="t", labels={}, resource_version="1"
@@ -62,28 +65,28 @@ class Api:
         return lease_codec.from_manifest(self.object).state
 
     async def get(self, *_: object, **__: object) -> dict[str, Any]:
-        self._answers()
+        self._check_available()
         return copy.deepcopy(self.object)
 
     async def replace(self, obj: dict[str, Any], **_: object) -> dict[str, Any]:
-        self._answers()
+        self._check_available()
         version = self.object["metadata"]["resourceVersion"]
         if obj["metadata"]["resourceVersion"] != version:
             raise Conflict("changed", status=409, reason="Conflict")
         self.object = copy.deepcopy(obj)
         self.object["metadata"]["resourceVersion"] = str(int(version) + 1)
-        if self.lose:
-            self.lose -= 1
+        if self.responses_to_lose:
+            self.responses_to_lose -= 1
             raise Unavailable("the answer was lost")
         return copy.deepcopy(self.object)
 
-    def _answers(self) -> None:
-        if self.away:
-            raise Unavailable("the API server is away")
+    def _check_available(self) -> None:
+        if self.unavailable:
+            raise Unavailable("the API server is unavailable")
 
 
 class StandIn:
-    """The supervisor, the heartbeat and the routes of an instance; and its peers, those that run."""
+    """Fake an instance's supervisor, heartbeat and routing, and forward its requests to running peers."""
 
     def __init__(self, member: Member, cluster: dict[str, Site]) -> None:
         self.member = member
@@ -94,7 +97,7 @@ class StandIn:
         self.is_unavailable = False
 
     async def send(self, state: HeartbeatState) -> None:
-        # Nobody ends anybody here: whoever has a fence may go on.
+        # These tests never fence an instance, so the deadline is far in the future.
         self.view = replace(self.view, sequence=state.sequence, deadline=1 << 62 if state.fence else None)
 
     async def in_force(self, sequence: int, timeout: float) -> bool:
@@ -112,7 +115,7 @@ class StandIn:
         return True
 
     async def get(self, instance: str, path: str, *name: str, **_: object) -> dict[str, Any] | None:
-        if name:  # of the API server, which has no newer configuration
+        if name:  # a request to the API server, which has no newer configuration
             return None
         assert path == "/v1/status"
         return await instance_status(self._peer(instance))
@@ -126,7 +129,7 @@ class StandIn:
     def _peer(self, instance: str) -> Instance:
         found = self.cluster.get(instance)
         if found is None or found.task is None or found.task.done():
-            raise Unavailable(f"{instance} is away")
+            raise Unavailable(f"{instance} is unavailable")
         return found.instance
 
     async def write(self, epoch: int, wanted: dict[str, Any], **_: object) -> None:
@@ -162,13 +165,13 @@ class Site:
         self.task: asyncio.Task[None] | None = None
 
     async def start(self) -> None:
-        """A new agent, as after its start in a pod."""
+        """Start a new agent, as when a Pod starts."""
         member = self.member
         others = StandIn(self.member, self.cluster)
         member.server = member.new_agent()
         await member.server.datadir.recover_interrupted()
         env = Environment("c", "n", member.instance, member.address, "pod", "node", "claim")
-        leases = Leases(self.api, "c", "n", {}, keep=self._adopt_sentinel)  # type: ignore[arg-type]  # all they need of one
+        leases = Leases(self.api, "c", "n", {}, keep=self._adopt_sentinel)  # type: ignore[arg-type]  # partial fake
         stand_in: Any = others
         names = tuple(sorted(self.cluster))
         self.instance = Instance(
@@ -183,8 +186,8 @@ class Site:
         known = self.files.incarnation()
         self.instance.me = Named(member.instance, known.id) if known else None
         self.instance.fencing.fenced_epoch, self.instance.election.promised = self.files.fenced(), self.files.promise()
-        if (kept := self.files.lease()) is not None:
-            leases.state = lease_codec.decode(kept["state"])
+        if (cached := self.files.lease()) is not None:
+            leases.state = lease_codec.decode(cached["state"])
         if member.server.postmaster() is not None:
             self.instance.server_role = "starting"
         self.task = asyncio.create_task(self._run())
@@ -216,14 +219,14 @@ class Site:
         self.files.write_lease({"state": lease_codec.encode(state)})
 
     async def crash(self) -> None:
-        """Agent and server."""
+        """Kill the agent and the server."""
         if self.task is not None:
             self.task.cancel()
             with contextlib.suppress(asyncio.CancelledError):
                 await self.task
         self.member.kill()
 
-    def wish(self, **change: Any) -> None:
+    def configure_replica(self, **change: Any) -> None:
         self.replica = replace(self.replica, **change)
         assert self.instance.config is not None
         self.instance.config = replace(self.instance.config, replica=self.replica)
@@ -250,18 +253,18 @@ class Site:
             try:
                 return await self.count() == number
             except (asyncpg.PostgresError, asyncpg.InterfaceError, asyncpg.InternalClientError, OSError):
-                return False  # it has just started
+                return False  # the server is still starting
 
         await eventually(seen, f"{number} rows at {self.member.instance}", within=within)
 
 
 @asynccontextmanager
 async def two_sites(box: Box, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[tuple[Site, Site]]:
-    """`home` has data and a table `t`, `away` nothing; neither was started. They stream from each other."""
+    """Yield two stopped sites, each configured as the other's source. `home` has a table `t`; `away` has no data."""
     monkeypatch.setattr(leadership, "_secret", lambda name, *_: "secret" if name == "app" else None)
     real = settings.server_settings
 
-    def here(instance: Instance, names: str, *, gate: GateMode) -> ServerSettings:
+    def local_settings(instance: Instance, names: str, *, gate: GateMode) -> ServerSettings:
         own = next(m for m in box.members if m.instance == instance.env.instance).settings
         made = real(instance, names, gate=gate)
         return replace(
@@ -269,15 +272,15 @@ async def two_sites(box: Box, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[
             system_user=own.system_user,
         )  # fmt: skip
 
-    monkeypatch.setattr(settings, "server_settings", here)
+    monkeypatch.setattr(settings, "server_settings", local_settings)
     upstream = follow.Follower.upstream
 
-    def of_this_box(self: follow.Follower, holder: Named, address: str) -> Upstream:
+    def local_upstream(self: follow.Follower, holder: Named, address: str) -> Upstream:
         return replace(upstream(self, holder, address), hostname=holder.instance, port=box.port)
 
     async def reachable(address: str) -> None: ...
 
-    monkeypatch.setattr(follow.Follower, "upstream", of_this_box)
+    monkeypatch.setattr(follow.Follower, "upstream", local_upstream)
     monkeypatch.setattr(follow, "_reachable", reachable)
     monkeypatch.setattr(designation, "REPLACE_AFTER", 4 * designation.SECOND)
     one = await box.primary()
@@ -302,8 +305,8 @@ async def two_sites(box: Box, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[
     finally:
         for each in (home, away):
             await each.crash()
-        # Each has a limit. What a loop that closes cancels while a program is being started is waited for without an
-        # end.
-        asking = [t for t in asyncio.all_tasks() if "_poll_source" in repr(t.get_coro())]
-        if asking:
-            await asyncio.wait(asking, timeout=60)
+        # Let the source polls finish; each has a timeout. A closing event loop would hang if it cancelled a task that
+        # is starting a subprocess.
+        polls = [t for t in asyncio.all_tasks() if "_poll_source" in repr(t.get_coro())]
+        if polls:
+            await asyncio.wait(polls, timeout=60)

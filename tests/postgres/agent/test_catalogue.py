@@ -1,6 +1,6 @@
-"""What the parameter checks say, PostgreSQL says too: every parameter of the image's server is tried with every value.
+"""Test that our parameter validation agrees with the image's PostgreSQL, for every parameter and many values.
 
-ALTER SYSTEM reads a value as the configuration file does, check hooks included, and changes nothing that runs.
+ALTER SYSTEM parses a value as the configuration file does, including check hooks, without affecting the server.
 """
 
 from __future__ import annotations
@@ -115,7 +115,7 @@ def _cases() -> list[Case]:
     return cases
 
 
-def test_our_verdict_on_a_value_is_postgresqls(pg_rootfs: Rootfs) -> None:
+def test_validation_agrees_with_postgresql(pg_rootfs: Rootfs) -> None:
     cases = _cases()
     lines = [f"ALTER SYSTEM SET {c.name} = '{c.value}';\n\\echo :ERROR" for c in cases]
     answers = pg_rootfs.run(["bash", "-c", SCRIPT], stdin="\n".join(lines) + "\n", timeout=300).split()
@@ -125,13 +125,13 @@ def test_our_verdict_on_a_value_is_postgresqls(pg_rootfs: Rootfs) -> None:
     missed_by_us = []
     for case, error in zip(cases, answers, strict=True):
         parameter = known[case.name]
-        plain = parameter.problem(case.value) is None
-        if error == "false" and not plain:
+        accepted = parameter.problem(case.value) is None
+        if error == "false" and not accepted:
             refused_by_us.append(case)
         if error == "true" and not validate({case.name: case.value}, POSTGRES_VERSION):
             missed_by_us.append(case)
-    assert not missed_by_us, f"PostgreSQL refuses what we take: {sorted({case.name for case in missed_by_us})}"
-    assert not refused_by_us, "we refuse what PostgreSQL takes"
+    assert not missed_by_us, f"PostgreSQL rejects values that we accept: {sorted({case.name for case in missed_by_us})}"
+    assert not refused_by_us, "we reject values that PostgreSQL accepts"
     assert len(cases) > 2500
     assert {"true", "false"} == set(answers)
 
@@ -140,18 +140,18 @@ def _minor(version: str) -> tuple[int, ...]:
     return tuple(int(part) for part in version.split("."))
 
 
-def test_the_catalogue_is_what_the_server_says(pg_rootfs: Rootfs) -> None:
-    del pg_rootfs  # `text()` uses it; asking for it here gives its error message
-    made: dict[str, str] = {}
-    exec(compile(generator.text(), "catalogue", "exec"), made)
-    theirs = made["PARAMETERS"].splitlines()
+def test_catalogue_matches_the_server(pg_rootfs: Rootfs) -> None:
+    del pg_rootfs  # `text()` needs the image; requesting the fixture gives a clear error without it
+    generated: dict[str, str] = {}
+    exec(compile(generator.text(), "catalogue", "exec"), generated)
+    theirs = generated["PARAMETERS"].splitlines()
     ours = catalogue_17.PARAMETERS.splitlines()
-    image = _minor(made["MADE_FROM"])
+    image = _minor(generated["MADE_FROM"])
     catalogued = _minor(catalogue_17.MADE_FROM)
     assert image >= catalogued, "the image misses an update of PostgreSQL: has its build seen the security archive?"
     if image == catalogued:
         assert theirs == ours
-    # A minor release may bring a parameter, and then users wait for the next catalogue; none may go or change.
+    # A minor release may add a parameter, which users get with the next catalogue. None may be removed or changed.
     assert not set(ours) - set(theirs)
-    gone = set(catalogue_17.TIME_ZONES.split()) - set(made["TIME_ZONES"].split())
+    gone = set(catalogue_17.TIME_ZONES.split()) - set(generated["TIME_ZONES"].split())
     assert not gone, "zones that PostgreSQL would refuse"

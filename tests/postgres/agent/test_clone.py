@@ -1,4 +1,4 @@
-"""Data directories come about whole or not at all, whenever the agent is killed."""
+"""Test that initdb, clone and rewind never leave a partial data directory in use, whenever the agent is killed."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ async def test_initdb_killed_at_any_time_starts_over(box: Box) -> None:
         await _kill_after(one, delay, "initdb", None)
         left = sorted(p.name for p in one.paths.volume.iterdir())
         if "pgdata" in left:
-            break  # it was faster
+            break  # initdb finished before the kill
     await one.restart_agent()
     if await one.server.datadir.control_data() is None:
         await one.server.datadir.initdb()
@@ -68,7 +68,7 @@ async def test_a_clone_killed_at_any_time_starts_over(box: Box) -> None:
 
 
 async def test_the_tools_of_a_dead_agent_are_ended(box: Box) -> None:
-    """The supervisor restarts an agent alone; its pg_basebackup would go on beside the next one's."""
+    """The supervisor restarts only the agent, so its pg_basebackup would keep running beside the new agent's."""
     one = await box.primary()
     two = box.member(2)
     await one.server.slots.ensure_slots({two.slot: None})
@@ -87,21 +87,21 @@ async def test_the_tools_of_a_dead_agent_are_ended(box: Box) -> None:
     await streaming(one, two)
 
 
-async def test_a_clone_tells_its_progress_and_ends_when_it_stalls(box: Box) -> None:
+async def test_clone_reports_progress_and_aborts_when_stalled(box: Box) -> None:
     one = await box.primary()
     two = box.member(2)
     await one.server.slots.ensure_slots({two.slot: None})
-    told: list[CloneProgress] = []
-    await two.server.cloning.clone(two.upstream(one), progress=told.append)
-    assert {p.step for p in told} == {"copy", "verify"}
-    assert told[-1].done_bytes > 1 << 20
+    updates: list[CloneProgress] = []
+    await two.server.cloning.clone(two.upstream(one), progress=updates.append)
+    assert {p.step for p in updates} == {"copy", "verify"}
+    assert updates[-1].done_bytes > 1 << 20
     (checkpointer,) = one.children("checkpointer")
     os.kill(checkpointer, signal.SIGSTOP)
     with pytest.raises(Unavailable, match="made no progress"):
         await two.server.cloning.clone(two.upstream(one), stall=1.5)
     os.kill(checkpointer, signal.SIGCONT)
     assert processes.find_orphaned_tools(two.paths.pgdata) == []
-    await two.server.lifecycle.start_standby(two.upstream(one))  # what was there before is there still
+    await two.server.lifecycle.start_standby(two.upstream(one))  # the previous data is intact
     await streaming(one, two)
 
 
@@ -117,14 +117,14 @@ async def test_a_damaged_clone_is_thrown_away(box: Box, monkeypatch: pytest.Monk
     verify.write_text(original.replace("import ctypes", flip + "import ctypes", 1))
     with pytest.raises(Corrupt, match="damaged"):
         await two.server.cloning.clone(two.upstream(one))
-    assert list(two.paths.volume.iterdir()) == [], "the next copy needs the room"
+    assert list(two.paths.volume.iterdir()) == [], "the next clone needs the space"
     verify.write_text(original)
     await two.server.cloning.clone(two.upstream(one))
     assert two.paths.pgdata.exists()
 
 
-async def test_half_of_the_old_data_is_never_taken_for_whole(box: Box, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Where both do not fit the old data goes first, and the machine may end in the middle of that."""
+async def test_partly_deleted_old_data_is_never_used(box: Box, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Without space for both copies, the old data is deleted first. The machine may crash during the deletion."""
     one = await box.primary()
     two = await box.standby(2, one)
     assert await two.server.lifecycle.stop("fast")
@@ -144,7 +144,7 @@ async def test_half_of_the_old_data_is_never_taken_for_whole(box: Box, monkeypat
     await streaming(one, two)
 
 
-async def test_a_copy_from_elsewhere_that_failed_is_thrown_away(box: Box) -> None:
+async def test_failed_replacement_is_discarded(box: Box) -> None:
     async def make(folder: Path) -> None:
         (folder / "PG_VERSION").write_text("17\n")
         raise Unavailable("the store went away")
@@ -155,7 +155,7 @@ async def test_a_copy_from_elsewhere_that_failed_is_thrown_away(box: Box) -> Non
     assert list(one.paths.volume.iterdir()) == []
 
 
-async def test_data_with_a_tablespace_stays(box: Box) -> None:
+async def test_data_with_a_tablespace_is_not_replaced(box: Box) -> None:
     one = await box.primary()
     two = await box.standby(2, one)
     assert not await one.server.datadir.has_tablespaces()
@@ -169,7 +169,7 @@ async def test_data_with_a_tablespace_stays(box: Box) -> None:
     assert _contents(two.paths.pgdata) == before
 
 
-async def test_a_bad_page_on_the_source_stops_no_clone(box: Box) -> None:
+async def test_bad_page_on_source_does_not_stop_a_clone(box: Box) -> None:
     one = await box.primary()
     await one.sql("CREATE TABLE t AS SELECT generate_series(1, 10000) AS i")
     path = one.paths.pgdata / str(await one.value("SELECT pg_relation_filepath('t')"))
@@ -182,7 +182,7 @@ async def test_a_bad_page_on_the_source_stops_no_clone(box: Box) -> None:
     assert (two.paths.pgdata / path.relative_to(one.paths.pgdata)).read_bytes() == path.read_bytes()
 
 
-async def test_a_clone_must_not_lead_before_it_is_consistent(box: Box) -> None:
+async def test_inconsistent_clone_cannot_start_as_primary(box: Box) -> None:
     one = await box.primary()
     two = box.member(2)
     await one.server.slots.ensure_slots({two.slot: None})
@@ -195,7 +195,7 @@ async def test_a_rewind_killed_half_way_is_never_started(box: Box) -> None:
     one, two = await _diverged(box)
     rewind = box.bin / "pg_rewind"
     original = rewind.read_text()
-    # the second run, the one that changes files, is killed by nobody but the test
+    # The second run, which changes files, hangs until the test kills the agent.
     rewind.write_text(original.replace("import ctypes", _STOP_WHEN_REAL + "import ctypes", 1))
     agent = await _agent(one, "rewind", one.upstream(two))
     marker = one.paths.volume / "pgdata.rewinding"
@@ -224,7 +224,7 @@ async def test_a_rewind_that_cannot_work_changes_nothing(box: Box) -> None:
     assert await one.server.lifecycle.stop("fast")
     assert await two.server.lifecycle.stop("fast")
     before = _contents(one.paths.pgdata)
-    result = await one.server.cloning.rewind(one.upstream(two))  # nobody is there to rewind from
+    result = await one.server.cloning.rewind(one.upstream(two))  # the source is down
     assert (result.done, result.unusable, result.refused) == (False, False, True)
     assert "refused" in result.reason
     assert _contents(one.paths.pgdata) == before
@@ -253,7 +253,7 @@ async def test_a_rewind_that_gets_no_connection_can_be_tried_again(box: Box) -> 
     await two.sql("ALTER ROLE matriarch_rewind CONNECTION LIMIT -1")
     rewind = box.bin / "pg_rewind"
     original = rewind.read_text()
-    # the dry run got the last one
+    # Simulate that the dry run got the last free connection.
     rewind.write_text(original.replace("import ctypes", _NO_PORT_WHEN_REAL + "import ctypes", 1))
     result = await one.server.cloning.rewind(one.upstream(two))
     assert (result.done, result.unusable, result.refused) == (False, False, True)
@@ -264,7 +264,7 @@ async def test_a_rewind_that_gets_no_connection_can_be_tried_again(box: Box) -> 
 
 
 async def test_data_without_checksums_can_be_rewound(box: Box, monkeypatch: pytest.MonkeyPatch) -> None:
-    """As it comes from a server that was set up elsewhere."""
+    """Data from an external server may have no checksums."""
     without = () if POSTGRES_VERSION == "17" else ("--no-data-checksums",)
     monkeypatch.setattr(datadir, "_INITDB", (*(o for o in datadir._INITDB if o != "--data-checksums"), *without))
     box.template = box.root / "template"
@@ -276,8 +276,8 @@ async def test_data_without_checksums_can_be_rewound(box: Box, monkeypatch: pyte
     await streaming(two, one)
 
 
-async def test_a_finished_clone_takes_its_place_after_a_crash(box: Box) -> None:
-    """Killed between any two of the renames that replace the old directory by the clone."""
+async def test_directory_swap_is_completed_after_a_crash(box: Box) -> None:
+    """Simulate a crash between any two of the renames that replace the old directory with the clone."""
     one = await box.primary()
     two = await box.standby(2, one)
     assert await two.server.lifecycle.stop("fast")
@@ -289,7 +289,7 @@ async def test_a_finished_clone_takes_its_place_after_a_crash(box: Box) -> None:
         assert (volume / "pgdata" / "mark").read_text() == state[1]
         left = {p.name for p in volume.iterdir()} - {"pgdata.rewinding"}
         assert left == {"pgdata"}
-    _lay_out(volume, ("pgdata.old", "pgdata.new"))  # only what is whole may be called pgdata
+    _lay_out(volume, ("pgdata.old", "pgdata.new"))  # an incomplete clone must not become pgdata
     await two.restart_agent()
     assert (volume / "pgdata" / "mark").read_text() == "pgdata.old"
 
@@ -313,7 +313,7 @@ def _contents(folder: Path) -> dict[str, bytes]:
 
 
 def _lay_out(volume: Path, names: tuple[str, str]) -> None:
-    """Two directories of `names`, each with a mark that says which it was."""
+    """Replace the volume's contents with two directories, each with a marker file that holds its name."""
     for path in volume.iterdir():
         path.rename(path.with_name(f"gone-{os.urandom(4).hex()}")) if path.is_dir() else path.unlink()
     gone = next(volume.glob("gone-*"))
@@ -327,7 +327,7 @@ def _lay_out(volume: Path, names: tuple[str, str]) -> None:
 
 
 async def _diverged(box: Box) -> tuple[Member, Member]:
-    """An old primary that was stopped with WAL of its own, and the one that replaced it."""
+    """Return a stopped former primary with unreplicated WAL, and the new primary."""
     one = await box.primary()
     two = await box.standby(2, one)
     await one.server.quorum.confirm_flushed(await one.server.quorum.write_record(), [two.name], 1)
@@ -356,7 +356,7 @@ async def _agent(member: Member, call: str, upstream: Upstream | None) -> asynci
 
 
 async def _kill_after(member: Member, delay: float, call: str, upstream: Upstream | None) -> None:
-    """SIGKILL of the agent and all its tools, as when the pod dies, `delay` seconds after its start."""
+    """Start the agent, then kill it and its tools after `delay` seconds, as when the Pod dies."""
     agent = await _agent(member, call, upstream)
     await asyncio.sleep(delay)
     if agent.returncode is None:
@@ -367,8 +367,8 @@ async def _kill_after(member: Member, delay: float, call: str, upstream: Upstrea
     await agent.wait()
 
 
-async def test_wal_past_the_fork_that_was_not_replayed_needs_a_second_look(box: Box) -> None:
-    """pg_rewind goes by what was replayed. With a reader in the way that may end before the fork."""
+async def test_unreplayed_wal_past_the_fork_needs_a_second_rewind(box: Box) -> None:
+    """pg_rewind considers only replayed WAL, which may end before the fork if a reader blocks replay."""
     one = await box.primary()
     two = await box.standby(2, one)
     three = await box.standby(3, one)
@@ -384,7 +384,7 @@ async def test_wal_past_the_fork_that_was_not_replayed_needs_a_second_look(box: 
     assert await two.server.lifecycle.stop("fast")
     first = await two.server.cloning.rewind(two.upstream(three))
     assert (first.done, first.needless) == (True, True)
-    await two.server.lifecycle.start_standby(None)  # so it is told nobody's WAL to vouch for, and replays what it has
+    await two.server.lifecycle.start_standby(None)  # without an upstream it confirms no writes and replays its own WAL
     assert not follows(await two.server.following.vote_position(), 2, promotion.line)
     assert await two.server.lifecycle.stop("fast")
     second = await two.server.cloning.rewind(two.upstream(three))

@@ -1,4 +1,4 @@
-"""Before a switchover of a cluster that archives its WAL there is little left of the segment for the stop to fill."""
+"""Test that an archiving primary nearly fills its WAL segment before a switchover, to shorten the shutdown."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from tests.unit.support.agent_fakes import FakeInstance
 pytestmark = pytest.mark.timeout(240)
 
 
-async def test_the_segment_is_filled_and_the_heir_has_it(box: Box) -> None:
+async def test_segment_is_filled_and_flushed_by_switchover_target(box: Box) -> None:
     one = await box.primary()
     two = await box.standby(2, one)
     before = await one.server.quorum.write_record()
@@ -28,11 +28,11 @@ async def test_the_segment_is_filled_and_the_heir_has_it(box: Box) -> None:
     assert 0 < -at % SEGMENT_SIZE <= SPARED
     (sender,) = await one.server.queries.replication()
     assert sender.flush_lsn > at - SPARED
-    await _prepare(one, two)  # clients would soon be in the next one
+    await _prepare(one, two)  # clients would soon reach the next segment, so that one is filled
     assert SEGMENT_SIZE - SPARED <= await one.server.quorum.write_record() - at <= SEGMENT_SIZE + SPARED
 
 
-async def test_consumers_of_logical_slots_are_spared(box: Box) -> None:
+async def test_segment_is_not_filled_if_logical_slots_exist(box: Box) -> None:
     one = await box.primary()
     two = await box.standby(2, one)
     await one.sql("SELECT pg_create_logical_replication_slot('theirs', 'pgoutput')")
@@ -41,7 +41,7 @@ async def test_consumers_of_logical_slots_are_spared(box: Box) -> None:
     assert await one.server.quorum.write_record() - before < 1 << 16
 
 
-async def _prepare(one: Member, heir: Member) -> None:
+async def _prepare(one: Member, target: Member) -> None:
     instance: Any = FakeInstance(
         server=one.server,
         poll_postgres=one.server.queries.status,
@@ -49,5 +49,5 @@ async def _prepare(one: Member, heir: Member) -> None:
         volume=VolumeState(space=SimpleNamespace(state="ok")),
         config=SimpleNamespace(archive="a store"),
     )
-    named: Any = heir.name
-    await last_segment.prepare(instance, LeaseState(epoch=1, holder=None, bootstrap=""), named)
+    target_name: Any = target.name
+    await last_segment.prepare(instance, LeaseState(epoch=1, holder=None, bootstrap=""), target_name)

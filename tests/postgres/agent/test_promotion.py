@@ -1,4 +1,4 @@
-"""Elections as PostgreSQL sees them: numbers that were claimed, branches that died, old primaries that come back."""
+"""Test the PostgreSQL side of elections: claimed timelines, abandoned branches and returning primaries."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ pytestmark = pytest.mark.timeout(240)
 
 
 @pytest.mark.core
-async def test_promotion_takes_the_number_that_was_claimed(box: Box) -> None:
+async def test_promotion_uses_the_claimed_timeline(box: Box) -> None:
     one = await box.primary()
     two = await box.standby(2, one)
     three = await box.standby(3, one)
@@ -41,7 +41,7 @@ async def test_promotion_takes_the_number_that_was_claimed(box: Box) -> None:
     assert promotion.switch_lsn >= positions[winner].lsn
     assert promotion.line == (Switch(5, 1, promotion.switch_lsn),)
     again = await winner.server.promotion.promote(5)
-    assert replace(again, lsn=promotion.lsn) == promotion, "only its WAL went on"
+    assert replace(again, lsn=promotion.lsn) == promotion, "only the WAL position may differ"
     await winner.server.slots.ensure_slots({other.slot: None})
     await other.server.following.attach(other.upstream(winner), line=promotion.line)
     lsn = await winner.server.quorum.write_record()
@@ -57,14 +57,14 @@ async def test_promotion_takes_the_number_that_was_claimed(box: Box) -> None:
 
 
 async def test_a_member_with_tombstones_starts_again(box: Box) -> None:
-    """The winner keeps those below its number, replicas fetch them; a crash before the promotion leaves none."""
+    """The winner keeps tombstones below its timeline, and replicas fetch them. A crash before promotion leaves none."""
     one = await box.primary()
     two = await box.standby(2, one)
     three = await box.standby(3, one)
     one.kill()
     for member in (two, three):
         await _promise(member)
-    # dies between the tombstones and the promotion
+    # Crash after writing the tombstones, but before the promotion.
     await two.server.promotion._reserve_timeline(4, 5.0)
     assert _histories(two) == {2, 3}
     two.kill()
@@ -84,8 +84,8 @@ async def test_a_member_with_tombstones_starts_again(box: Box) -> None:
     assert (await three.server.following.vote_position()).timeline == 4
 
 
-async def test_a_standby_whose_fetch_of_histories_was_cut_starts_again(box: Box) -> None:
-    """It has tombstones and not yet the real one: as its newest they would keep it from ever being consistent."""
+async def test_standby_restarts_after_interrupted_history_fetch(box: Box) -> None:
+    """It has tombstones but not the real history. With a tombstone as its newest timeline, it never gets consistent."""
     one = await box.primary()
     two = await box.standby(2, one)
     assert await two.server.lifecycle.stop("fast")
@@ -96,9 +96,11 @@ async def test_a_standby_whose_fetch_of_histories_was_cut_starts_again(box: Box)
     assert _histories(two) == set()
 
 
-async def test_the_number_of_a_dead_branch_is_passed_over(box: Box) -> None:
-    """B claims 2, promotes and dies; C has fetched B's history and nothing else. C then claims 3: its line must be
-    1 → 3, where PostgreSQL by itself would write 1 → 2 → 3 with a switch that goes backwards (S8)."""
+async def test_timeline_of_abandoned_branch_is_skipped(box: Box) -> None:
+    """B claims timeline 2, is promoted and dies. C has fetched only B's history file, and then claims timeline 3.
+
+    C's history must be 1 → 3. PostgreSQL alone would write 1 → 2 → 3, with a switch that goes backwards (S8).
+    """
     one = await box.primary()
     two = await box.standby(2, one)
     three = await box.standby(3, one)
@@ -122,7 +124,7 @@ async def test_the_number_of_a_dead_branch_is_passed_over(box: Box) -> None:
     promotion = await three.server.promotion.promote(3)
     assert promotion.line == (Switch(3, 1, promotion.switch_lsn),)
     assert promotion.switch_lsn < dead.switch_lsn
-    # the dead branch's own member is diverged from it, and PostgreSQL agrees once it is rewound
+    # The abandoned branch's primary has diverged, and can follow after a rewind.
     end = WalPosition(2, dead.lsn)
     assert not follows(end, 3, promotion.line)
     await three.server.slots.ensure_slots({two.slot: None})
@@ -133,8 +135,8 @@ async def test_the_number_of_a_dead_branch_is_passed_over(box: Box) -> None:
     assert await two.value("SELECT to_regclass('more')::text") is None
 
 
-async def test_a_dead_branch_is_left_when_another_timeline_is_followed(box: Box) -> None:
-    """C has fetched the history of B's dead branch; A comes back and leads on: C must not insist on the branch."""
+async def test_standby_leaves_abandoned_branch_for_another_timeline(box: Box) -> None:
+    """C has the history of B's abandoned branch. When A becomes primary again, C must follow A."""
     one = await box.primary()
     two = await box.standby(2, one)
     three = await box.standby(3, one)
@@ -159,8 +161,8 @@ async def test_a_dead_branch_is_left_when_another_timeline_is_followed(box: Box)
     assert (await three.server.following.vote_position()).timeline == 3
 
 
-async def test_an_attached_standby_counts_for_the_old_timeline_until_it_has_more(box: Box) -> None:
-    """It knows the new number from the first moment, and would win with it over members that hold more (I4)."""
+async def test_attached_standby_votes_with_old_timeline_until_past_the_fork(box: Box) -> None:
+    """It learns the new timeline at once. Voting with that would let it beat members that have more WAL (I4)."""
     one = await box.primary(parameters={"max_connections": "50"})
     two = await box.standby(2, one)
     three = await box.standby(3, one)
@@ -179,11 +181,11 @@ async def test_an_attached_standby_counts_for_the_old_timeline_until_it_has_more
         await _promise(three)
         assert (await three.server.following.vote_position()).timeline == 2
         three.kill()
-        await three.server.lifecycle.start_standby(None)  # from before the fork, through it
+        await three.server.lifecycle.start_standby(None)  # replays through the fork
     assert (await three.server.following.vote_position()).timeline == 2 == three.identify()
 
 
-async def test_a_number_that_is_taken_is_refused(box: Box) -> None:
+async def test_used_timeline_number_is_refused(box: Box) -> None:
     one = await box.primary()
     two = await box.standby(2, one)
     await _promise(two)
@@ -201,18 +203,18 @@ async def test_an_old_primary_that_has_diverged_is_rewound(box: Box) -> None:
     await one.sql("CREATE TABLE t AS SELECT 1 AS i")
     await one.server.quorum.confirm_flushed(await one.server.quorum.write_record(), [two.name], 1)
     await _promise(two)
-    await one.sql("INSERT INTO t SELECT generate_series(100, 5000)")  # nobody else has it
+    await one.sql("INSERT INTO t SELECT generate_series(100, 5000)")  # not replicated
     one.kill()
     await two.server.quorum.set_standby_names("")
     promotion = await two.server.promotion.promote(2)
     await two.sql("INSERT INTO t VALUES (2)")
     await two.server.slots.ensure_slots({one.slot: None})
-    # it may stand by and vote with its own WAL until it is known to be dispensable
+    # It may run as a standby and vote with its own WAL until that WAL is known to be dispensable.
     await one.server.lifecycle.start_standby(None)
-    mine = await one.server.following.vote_position()
-    assert mine.timeline == 1
-    assert mine.lsn > promotion.switch_lsn
-    assert not follows(mine, 2, promotion.line)
+    position = await one.server.following.vote_position()
+    assert position.timeline == 1
+    assert position.lsn > promotion.switch_lsn
+    assert not follows(position, 2, promotion.line)
     with pytest.raises(Refused, match="stop them first"):
         await one.server.cloning.rewind(one.upstream(two))
     assert await one.server.lifecycle.stop("fast")
@@ -223,20 +225,20 @@ async def test_an_old_primary_that_has_diverged_is_rewound(box: Box) -> None:
     await streaming(two, one)
     lsn = await two.server.quorum.write_record()
     await two.server.quorum.confirm_flushed(lsn, [one.name], 1)
-    await eventually(lambda: _rows(one, [1, 2]), "the rows of the new line and no others")
+    await eventually(lambda: _rows(one, [1, 2]), "only the rows of the new timeline")
     assert await one.value("SHOW synchronous_standby_names") == UNSATISFIABLE  # not what the source had
     assert (await one.server.following.vote_position()).timeline == 2
 
 
-async def _dies_with_more(one: Member, two: Member) -> None:
-    """The primary, with a commit that its heir does not have."""
+async def _kill_with_unreplicated_commit(one: Member, two: Member) -> None:
+    """Kill the primary after a commit that its successor does not have."""
     await one.server.quorum.confirm_flushed(await one.server.quorum.write_record(), [two.name], 1)
     await _promise(two)
     await one.sql("CREATE TABLE lost AS SELECT generate_series(1, 1000) AS i")
     one.kill()
 
 
-async def _comes_back(one: Member, two: Member, promotion: Promotion) -> None:
+async def _rewind_and_follow(one: Member, two: Member, promotion: Promotion) -> None:
     result = await one.server.cloning.rewind(one.upstream(two))
     assert result.done, result.reason
     await one.server.lifecycle.start_standby(one.upstream(two), line=promotion.line)
@@ -245,10 +247,10 @@ async def _comes_back(one: Member, two: Member, promotion: Promotion) -> None:
 
 
 async def test_a_rewind_waits_for_the_first_checkpoint_of_its_source(box: Box) -> None:
-    """The copy would begin with the source's last restartpoint, and its WAL goes with that very checkpoint."""
+    """Recovery would start at the source's last restartpoint, whose WAL that checkpoint removes."""
     one = await box.primary()
     two = await box.standby(2, one)
-    await _dies_with_more(one, two)
+    await _kill_with_unreplicated_commit(one, two)
     (checkpointer,) = two.children("checkpointer")
     os.kill(checkpointer, signal.SIGSTOP)
     promotion = await two.server.promotion.promote(2)
@@ -257,28 +259,28 @@ async def test_a_rewind_waits_for_the_first_checkpoint_of_its_source(box: Box) -
     assert await one.server.lifecycle.stop("fast")  # a rewind does both first
     assert "first checkpoint" in await one.server.cloning.rewind_blocker(one.upstream(two))
     os.kill(checkpointer, signal.SIGCONT)
-    await eventually(lambda: _may_begin(one, two), "its checkpoint is done", within=30)
+    await eventually(lambda: _can_rewind(one, two), "its checkpoint is done", within=30)
     assert await two.value("SELECT timeline_id FROM pg_control_checkpoint()") == 2
-    await _comes_back(one, two, promotion)
+    await _rewind_and_follow(one, two, promotion)
 
 
-async def _may_begin(one: Member, two: Member) -> bool:
+async def _can_rewind(one: Member, two: Member) -> bool:
     return not await one.server.cloning.rewind_blocker(one.upstream(two))
 
 
-async def test_a_rewound_one_has_the_wal_in_which_its_checkpoint_began(box: Box) -> None:
-    """pg_rewind removes it where the source has done so, for it spares the files from the checkpoint's record on."""
+async def test_rewind_keeps_wal_from_start_of_checkpoint(box: Box) -> None:
+    """pg_rewind protects only the files from the checkpoint record on. It removes earlier ones if the source has."""
     one = await box.primary()
     two = await box.standby(2, one)
     await one.sql("CREATE TABLE t AS SELECT i, repeat('x', 900) x FROM generate_series(1, 15000) i")
     began = await _long_checkpoint(one)
-    await _dies_with_more(one, two)
+    await _kill_with_unreplicated_commit(one, two)
     promotion = await two.server.promotion.promote(2)
     await two.server.slots.ensure_slots({one.slot: None})
     for file in (two.paths.pgdata / "pg_wal").glob("?" * 24):
         if segment_start(file.name) <= began:
             file.unlink()  # as at a checkpoint, where no slot and no summary keeps it
-    await _comes_back(one, two, promotion)
+    await _rewind_and_follow(one, two, promotion)
 
 
 async def test_the_source_removes_a_needed_segment_during_the_rewind(box: Box) -> None:
@@ -288,11 +290,11 @@ async def test_the_source_removes_a_needed_segment_during_the_rewind(box: Box) -
     needed = await one.value("SELECT redo_wal_file FROM pg_control_checkpoint()")
     for _ in range(2):
         await one.sql("SELECT pg_logical_emit_message(true, 'x', 'x'), pg_switch_wal()")
-    await _dies_with_more(one, two)
+    await _kill_with_unreplicated_commit(one, two)
     promotion = await two.server.promotion.promote(2)
     await two.server.slots.ensure_slots({one.slot: None})
     await two.server.quorum.set_standby_names("")
-    await eventually(lambda: _may_begin(one, two), "its checkpoint is done")
+    await eventually(lambda: _can_rewind(one, two), "its checkpoint is done")
     await two.sql(
         "ALTER FUNCTION pg_read_binary_file(text, bigint, bigint, bool) RENAME TO read_file", database="postgres"
     )
@@ -310,11 +312,11 @@ async def test_the_source_removes_a_needed_segment_during_the_rewind(box: Box) -
 
 
 async def _long_checkpoint(one: Member) -> int:
-    """One that lasts for more than a WAL file, and where it began."""
+    """Run a checkpoint that spans several WAL segments, and return its redo LSN."""
     (checkpointer,) = one.children("checkpointer")
     for begun in range(one.log.read_text(errors="replace").count("checkpoint starting") + 1, 20):
         await one.sql("UPDATE t SET x = x || 'x'")
-        asks = asyncio.create_task(one.sql("CHECKPOINT"))
+        checkpoint = asyncio.create_task(one.sql("CHECKPOINT"))
         async with asyncio.timeout(60):
             while one.log.read_text(errors="replace").count("checkpoint starting") < begun:  # noqa: ASYNC110
                 await asyncio.sleep(0.002)
@@ -322,26 +324,26 @@ async def _long_checkpoint(one: Member) -> int:
         for _ in range(3):
             await one.sql("SELECT pg_logical_emit_message(true, 'x', 'x'), pg_switch_wal()")
         os.kill(checkpointer, signal.SIGCONT)
-        await asks
+        await checkpoint
         found = await one.sql(
             "SELECT redo_lsn - '0/0' AS redo, checkpoint_lsn - '0/0' AS record FROM pg_control_checkpoint()"
         )
-        if found[0]["record"] - found[0]["redo"] > 2 * SEGMENT_SIZE:  # it was caught in its middle
+        if found[0]["record"] - found[0]["redo"] > 2 * SEGMENT_SIZE:  # the checkpointer was frozen in time
             return int(found[0]["redo"])
     raise AssertionError("this machine is too fast")
 
 
-async def test_an_old_primary_killed_where_it_ran_is_rewound(box: Box) -> None:
-    """pg_rewind refuses a directory that crashed; it is first brought to a clean end as a standby of nobody."""
+async def test_crashed_old_primary_is_rewound(box: Box) -> None:
+    """pg_rewind refuses a crashed directory, so it is first recovered as a standby without an upstream."""
     one = await box.primary()
     two = await box.standby(2, one)
-    await _dies_with_more(one, two)
+    await _kill_with_unreplicated_commit(one, two)
     promotion = await two.server.promotion.promote(2)
     await two.server.slots.ensure_slots({one.slot: None})
-    await _comes_back(one, two, promotion)
+    await _rewind_and_follow(one, two, promotion)
 
 
-async def test_an_old_primary_that_ends_at_the_switch_follows_as_it_is(box: Box) -> None:
+async def test_old_primary_that_ends_at_the_switch_follows_without_rewind(box: Box) -> None:
     one = await box.primary()
     two = await box.standby(2, one)
     assert await one.server.lifecycle.stop("fast")
@@ -353,14 +355,14 @@ async def test_an_old_primary_that_ends_at_the_switch_follows_as_it_is(box: Box)
     promotion = await two.server.promotion.promote(2)
     await two.server.slots.ensure_slots({one.slot: None})
     await one.server.lifecycle.start_standby(None)
-    mine = await one.server.following.vote_position()
-    assert follows(mine, 2, promotion.line)
+    position = await one.server.following.vote_position()
+    assert follows(position, 2, promotion.line)
     await one.server.following.attach(one.upstream(two), line=promotion.line)
     await streaming(two, one)
     await two.server.quorum.confirm_flushed(await two.server.quorum.write_record(), [one.name], 1)
 
 
-async def test_a_switchover_promotes_the_heir_while_it_streams(box: Box) -> None:
+async def test_switchover_promotes_target_while_it_streams(box: Box) -> None:
     one = await box.primary()
     two = await box.standby(2, one)
     await one.sql("CREATE TABLE t AS SELECT 1 AS i")
@@ -397,7 +399,7 @@ async def test_failovers_in_a_row_do_not_fill_a_small_volume(box: Box) -> None:
         assert await one.server.lifecycle.stop("fast")
         await one.server.lifecycle.start_standby(None)
         await one.server.promotion.promote(claim)
-    await eventually(lambda: _former(one, 6), "a segment of each timeline")
+    await eventually(lambda: _has_old_segments(one, 6), "a segment of each timeline")
     instance = FakeInstance(
         server=one.server,
         server_role="primary",
@@ -405,28 +407,28 @@ async def test_failovers_in_a_row_do_not_fill_a_small_volume(box: Box) -> None:
         busy="",
         volume=VolumeState(archive=None, space=Space(64 * small, 32 * small)),
     )
-    keeper = OldTimelineCleanup(cast(Any, instance))
-    await keeper.poll()
-    assert await one.server.datadir.count_old_timeline_segments() >= 6, "on a large volume nothing is done for it"
+    cleanup = OldTimelineCleanup(cast(Any, instance))
+    await cleanup.poll()
+    assert await one.server.datadir.count_old_timeline_segments() >= 6, "a large volume needs no cleanup"
     instance.volume.space = Space(small, small // 2)
     await one.sql("SELECT pg_create_physical_replication_slot('away', true)")
     for name in "abc":
         await one.sql("SELECT pg_switch_wal()")
         await one.sql(f"CREATE TABLE {name} ()")
     before = await one.value("SELECT pg_walfile_name(pg_current_wal_lsn())")
-    await keeper.poll()
-    assert await one.value("SELECT pg_walfile_name(pg_current_wal_lsn())") == before, "a replica that is away needs it"
+    await cleanup.poll()
+    assert await one.value("SELECT pg_walfile_name(pg_current_wal_lsn())") == before, "an offline replica needs the WAL"
     await one.sql("SELECT pg_drop_replication_slot('away')")
     instance.volume.archive = {"pending": 9}
-    await keeper.poll()
+    await cleanup.poll()
     assert await one.value("SELECT pg_walfile_name(pg_current_wal_lsn())") == before, "the archive has not kept up"
     instance.volume.archive = None
-    await keeper.poll()
+    await cleanup.poll()
     assert await one.server.datadir.count_old_timeline_segments() <= 3
     await one.sql("CREATE TABLE t ()")
     assert await one.server.lifecycle.stop("fast")
     await one.server.lifecycle.start_primary()
 
 
-async def _former(member: Member, least: int) -> bool:
+async def _has_old_segments(member: Member, least: int) -> bool:
     return await member.server.datadir.count_old_timeline_segments() >= least

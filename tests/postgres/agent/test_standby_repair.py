@@ -1,4 +1,4 @@
-"""The replica doctor's light remedies on a real standby, and a volume that is really full."""
+"""Test the lightweight replica repairs on a real standby, and the ballast on a full file system."""
 
 from __future__ import annotations
 
@@ -29,52 +29,52 @@ from tests.unit.support.agent_fakes import FakeInstance
 pytestmark = pytest.mark.timeout(240)
 
 
-async def test_a_receiver_is_ended_and_comes_back(box: Box) -> None:
+async def test_wal_receiver_can_be_restarted(box: Box) -> None:
     one = await box.primary()
     two = await box.standby(2, one)
     (before,) = two.children("walreceiver")
     assert await two.server.repair.restart_receiver()
-    await eventually(lambda: two.children("walreceiver") not in ([], [before]), "another one")
+    await eventually(lambda: two.children("walreceiver") not in ([], [before]), "a new receiver")
     await streaming(one, two)
     (stuck,) = two.children("walreceiver")
     os.kill(stuck, signal.SIGSTOP)
     try:
-        assert not await two.server.repair.restart_receiver(timeout=0.5), "a process that stands still does not end"
+        assert not await two.server.repair.restart_receiver(timeout=0.5), "a frozen process cannot exit"
     finally:
         os.kill(stuck, signal.SIGCONT)
 
 
-async def test_a_postmaster_that_stands_still_is_seen_and_woken(box: Box) -> None:
-    """The agent's own session and the stream go on without it."""
+async def test_frozen_postmaster_is_detected_and_resumed(box: Box) -> None:
+    """The agent's session and the WAL stream keep working while the postmaster is frozen."""
     one = await box.primary()
     two = await box.standby(2, one, parameters={"shared_buffers": "16MB", "log_min_messages": "info"})
-    knocks = ConnectionProbe(FakeInstance(server=two.server, server_role="standby"))  # type: ignore[arg-type]  # all it needs
+    probe = ConnectionProbe(FakeInstance(server=two.server, server_role="standby"))  # type: ignore[arg-type]  # partial fake
 
     async def frozen() -> bool:
         await asyncio.sleep(0.5)
-        return knocks.poll(boottime()) > 0
+        return probe.poll(boottime()) > 0
 
     held = []
-    with suppress(asyncpg.TooManyConnectionsError):  # one that is full of clients runs all the same
+    with suppress(asyncpg.TooManyConnectionsError):  # a server without free connections is not frozen
         while True:
             held.append(await two.connect())
     for _ in range(16):
         assert not await frozen()
-    said = two.log.read_text()
+    log_before = two.log.read_text()
     postmaster = two.server.postmaster()
     assert postmaster is not None
     os.kill(postmaster, signal.SIGSTOP)
     lsn = await one.server.quorum.write_record()
     await eventually(lambda: _replayed(two, lsn), "it streams and answers")
-    await eventually(frozen, "it is seen")
+    await eventually(frozen, "the freeze is detected")
     two.server.repair.resume_postmaster()
-    await eventually(lambda: _none(frozen), "it goes on")
-    assert two.log.read_text() == said, "PostgreSQL's log is left alone"
+    await eventually(lambda: _is_false(frozen), "the postmaster resumes")
+    assert two.log.read_text() == log_before, "probes must not appear in the server log"
     for session in held:
         await session.close()
 
 
-async def test_a_pause_of_replay_is_seen_and_ended(box: Box) -> None:
+async def test_paused_replay_is_detected_and_resumed(box: Box) -> None:
     one = await box.primary()
     two = await box.standby(2, one)
     found = await two.server.repair.replay_status()
@@ -91,15 +91,15 @@ async def test_a_pause_of_replay_is_seen_and_ended(box: Box) -> None:
     assert not (await two.server.repair.replay_status()).paused
 
 
-async def test_a_delayed_standby_holds_up_no_vacuum_and_its_readers_are_left_alone(box: Box) -> None:
-    """What it shows is as old as its delay, and so would be the rows that the primary keeps for it."""
+async def test_delayed_standby_neither_blocks_vacuum_nor_cancels_readers(box: Box) -> None:
+    """With feedback, the primary would retain dead rows for as long as the standby's delay."""
     one = await box.primary()
     two = await box.standby(2, one, parameters={"shared_buffers": "16MB", "max_standby_streaming_delay": "1s"})
     await one.sql("CREATE TABLE t AS SELECT generate_series(1, 1000) AS i")
-    keeps = "SELECT xmin IS NOT NULL FROM pg_replication_slots WHERE slot_name = $1 AND active"
+    has_xmin = "SELECT xmin IS NOT NULL FROM pg_replication_slots WHERE slot_name = $1 AND active"
 
     async def kept() -> bool:
-        return bool(await one.value(keeps, two.slot))
+        return bool(await one.value(has_xmin, two.slot))
 
     await eventually(kept, "the primary keeps rows for it")
     await eventually(lambda: two.value("SELECT to_regclass('t') IS NOT NULL"), "it has the table")
@@ -107,7 +107,7 @@ async def test_a_delayed_standby_holds_up_no_vacuum_and_its_readers_are_left_alo
     reader = await two.connect()
     await reader.execute("BEGIN ISOLATION LEVEL REPEATABLE READ")
     assert await reader.fetchval("SELECT count(*) FROM t") == 1000
-    await eventually(lambda: _none(kept), "it keeps none any more")
+    await eventually(lambda: _is_false(kept), "the slot's xmin is cleared")
     for _ in range(4):
         await one.sql("DELETE FROM t WHERE i % 2 = 0")
         await one.sql("UPDATE t SET i = i + 1")
@@ -117,14 +117,14 @@ async def test_a_delayed_standby_holds_up_no_vacuum_and_its_readers_are_left_alo
     assert await reader.fetchval("SELECT count(*) FROM t") == 1000
     await reader.close()
     lsn = await one.server.quorum.write_record()
-    await eventually(lambda: _replayed(two, lsn), "it replays on when nobody reads")
+    await eventually(lambda: _replayed(two, lsn), "replay continues after the reader leaves")
 
 
-async def _none(kept: Callable[[], Awaitable[bool]]) -> bool:
-    return not await kept()
+async def _is_false(check: Callable[[], Awaitable[bool]]) -> bool:
+    return not await check()
 
 
-async def test_what_is_kept_for_others_is_given_up(box: Box) -> None:
+async def test_wal_retained_for_other_members_is_released(box: Box) -> None:
     one = await box.primary()
     two = await box.standby(2, one, parameters={"shared_buffers": "16MB", "wal_keep_size": "0"})
     await two.server.slots.ensure_slots({"matriarch_3": None})
@@ -140,7 +140,7 @@ async def test_what_is_kept_for_others_is_given_up(box: Box) -> None:
     assert (await two.server.repair.oldest_wal_lsn()) % SEGMENT_SIZE == 0
 
 
-async def test_settings_that_keep_a_standby_down_are_named(box: Box) -> None:
+async def test_settings_that_prevent_startup_are_identified(box: Box) -> None:
     one = await box.primary()
     two = await box.standby(2, one)
     files = MemberFiles(two.paths.volume / "member")
@@ -164,30 +164,30 @@ async def _replayed(member: Member, lsn: int) -> bool:
     return status is not None and status.replayed_lsn >= lsn
 
 
-async def test_the_startup_process_says_what_it_does(box: Box) -> None:
+async def test_startup_process_title_is_reported(box: Box) -> None:
     one = await box.primary()
     two = await box.standby(2, one)
     await eventually(lambda: "recovering" in two.server.repair.startup_process()[0], "a title")
     assert one.server.repair.startup_process() == ("", 0.0)
 
 
-async def test_who_replays_a_long_record_is_told_from_who_is_held_up(box: Box) -> None:
+async def test_long_replay_is_distinguished_from_blocked_replay(box: Box) -> None:
     one = await box.primary()
     two = await box.standby(2, one)
     await one.sql("CREATE DATABASE big")
     await one.sql("CREATE TABLE t AS SELECT repeat('x', 1000) AS x FROM generate_series(1, 150000)", database="big")
     await one.sql("CREATE TABLE t (i int)")
 
-    async def works() -> bool:
+    async def replaying() -> bool:
         return (await two.server.repair.replay_status()).replaying
 
     async def behind() -> bool:
         return bool(await two.value("SELECT pg_last_wal_replay_lsn() < pg_last_wal_receive_lsn()"))
 
     await eventually(lambda: two.value("SELECT to_regclass('t') IS NOT NULL"), "it caught up")
-    assert [await works() for _ in range(20)].count(True) <= 1, "it waits for WAL"
+    assert [await replaying() for _ in range(20)].count(True) <= 1, "it waits for WAL"
     copy = asyncio.create_task(one.sql("CREATE DATABASE copy TEMPLATE big STRATEGY file_copy", database="postgres"))
-    await eventually(works, "it copies")
+    await eventually(replaying, "it copies")
     await copy
     await eventually(lambda: two.value("SELECT count(*) > 0 FROM pg_database WHERE datname = 'copy'"), "it is copied")
     assert two.server.repair.startup_process()[1] > 0
@@ -197,23 +197,23 @@ async def test_who_replays_a_long_record_is_told_from_who_is_held_up(box: Box) -
         await one.sql("DROP TABLE t")
         await eventually(behind, "a reader holds it up")
         await asyncio.sleep(0.5)
-        assert [await works() for _ in range(20)].count(True) <= 1
+        assert [await replaying() for _ in range(20)].count(True) <= 1
         assert await behind()
     await reader.close()
 
 
 @pytest.fixture
-def small(tmp_path: Path) -> Iterator[Path]:
-    """A file system of 64 MiB, a real one that runs full."""
-    place = tmp_path / "volume"
-    place.mkdir()
-    subprocess.run(["mount", "-t", "tmpfs", "-o", "size=64m", "none", place], check=True)
-    yield place
-    subprocess.run(["umount", place], check=True)
+def small_volume(tmp_path: Path) -> Iterator[Path]:
+    """Mount a real 64 MiB file system that a test can fill."""
+    mount_point = tmp_path / "volume"
+    mount_point.mkdir()
+    subprocess.run(["mount", "-t", "tmpfs", "-o", "size=64m", "none", mount_point], check=True)
+    yield mount_point
+    subprocess.run(["umount", mount_point], check=True)
 
 
-def _fill(place: Path) -> None:
-    with (place / "greedy").open("ab", buffering=0) as file:
+def _fill(mount_point: Path) -> None:
+    with (mount_point / "greedy").open("ab", buffering=0) as file:
         size = 1 << 20
         while size:
             try:
@@ -222,26 +222,26 @@ def _fill(place: Path) -> None:
                 size //= 4
 
 
-def test_a_volume_that_became_read_only_is_known(small: Path) -> None:
-    reserve = Ballast(small)
-    MemberFiles(small / "member", reserve)
+def test_read_only_volume_is_detected(small_volume: Path) -> None:
+    reserve = Ballast(small_volume)
+    MemberFiles(small_volume / "member", reserve)
     assert not reserve.is_read_only()
-    subprocess.run(["mount", "-o", "remount,ro", small], check=True)
+    subprocess.run(["mount", "-o", "remount,ro", small_volume], check=True)
     assert reserve.is_read_only()
 
 
-def test_a_promise_fits_on_a_full_volume(small: Path) -> None:
-    reserve = Ballast(small)
-    files = MemberFiles(small / "member", reserve)
+def test_a_promise_fits_on_a_full_volume(small_volume: Path) -> None:
+    reserve = Ballast(small_volume)
+    files = MemberFiles(small_volume / "member", reserve)
     files.write_promise(1)
     reserve.make(32 << 20)
     reserve.allocate_agent_reserve()
     total, free, ballast = reserve.measure()
     assert (total, ballast) == (64 << 20, 32 << 20)
     assert free < 32 << 20
-    _fill(small)
+    _fill(small_volume)
     assert reserve.measure()[1] == 0
-    bare = MemberFiles(small / "member")
+    bare = MemberFiles(small_volume / "member")
     with pytest.raises(OSError, match="No space left"):
         bare.write_promise(2)
     files.write_promise(2)
@@ -253,11 +253,11 @@ def test_a_promise_fits_on_a_full_volume(small: Path) -> None:
     assert not reserve.ballast.exists(), "nothing is left of a ballast that does not fit"
 
 
-async def test_the_role_of_backups_is_spared_what_others_have_by_default(box: Box) -> None:
-    """No standby answers it at `serializable`; and some connections are left for it where clients take all others."""
+async def test_backup_role_has_own_isolation_level_and_reserved_connections(box: Box) -> None:
+    """Standbys reject `serializable`, and clients may use up all unreserved connections."""
     one = await box.primary(parameters={"default_transaction_isolation": "serializable"})
     await one.server.bootstrap.bootstrap_sql("app", "app", "secret", None)
-    asked = "SELECT setconfig::text FROM pg_db_role_setting WHERE setrole = 'matriarch_backup'::regrole"
-    assert "default_transaction_isolation=read committed" in await one.value(asked)
+    query = "SELECT setconfig::text FROM pg_db_role_setting WHERE setrole = 'matriarch_backup'::regrole"
+    assert "default_transaction_isolation=read committed" in await one.value(query)
     assert await one.value("SELECT pg_has_role('matriarch_backup', 'pg_use_reserved_connections', 'USAGE')")
     assert int(await one.value("SHOW reserved_connections")) > 0

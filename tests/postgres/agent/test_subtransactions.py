@@ -39,12 +39,12 @@ async def _begin(one: Member, *standbys: Member) -> asyncpg.Connection[asyncpg.R
 
 async def _start(site: Site) -> None:
     await site.start()
-    cascade(site, wanted=False)
+    cascade(site, enabled=False)
 
 
 async def test_a_replica_follows_before_it_takes_connections(sites: list[Site]) -> None:  # noqa: F811
     one, two, three = sites
-    cascade(three, wanted=False)
+    cascade(three, enabled=False)
     session = await _begin(one.member, two.member)
     await two.crash()
     await write(one, 3)
@@ -61,7 +61,7 @@ async def test_a_replica_follows_before_it_takes_connections(sites: list[Site]) 
 async def test_voters_rejoin_after_power_loss(sites: list[Site]) -> None:  # noqa: F811
     one = sites[0]
     for site in sites:
-        cascade(site, wanted=False, number=1)
+        cascade(site, enabled=False, number=1)
     await eventually(lambda: len(one.api.state.voters) == 2, "both vote", within=60)
     session = await _begin(*(s.member for s in sites))
     for site in sites:
@@ -69,7 +69,7 @@ async def test_voters_rejoin_after_power_loss(sites: list[Site]) -> None:  # noq
     session.terminate()
     for site in sites:
         await site.start()
-        cascade(site, wanted=False, number=1)
+        cascade(site, enabled=False, number=1)
     await one.leads()
     await write(one, 3)
     for site in sites:
@@ -80,7 +80,7 @@ async def test_a_former_primary_past_the_fork_is_rewound_before_it_takes_connect
     sites: list[Site],  # noqa: F811
 ) -> None:
     one, two, three = sites
-    cascade(three, wanted=False)
+    cascade(three, enabled=False)
     await write(one, 3)
     session = await _begin(one.member)
     for site in (two, three):

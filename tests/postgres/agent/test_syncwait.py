@@ -1,4 +1,4 @@
-"""A cancelled wait for replication is a lost connection: the client must not take it for a success."""
+"""Test that cancelling a wait for replication closes the connection, so the client cannot mistake it for success."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ LOST = (asyncpg.ConnectionDoesNotExistError, ConnectionError)
 
 @pytest.fixture
 async def one(box: Box) -> Member:
-    """A primary whose commits wait for a standby that is not there yet."""
+    """A primary whose commits wait for a standby that does not exist yet."""
     member = await box.primary(preload=LIBRARIES)
     await member.sql("CREATE TABLE t (i int PRIMARY KEY, j text)", synchronous_commit="local")
     await member.server.quorum.set_standby_names(UNSATISFIABLE)
@@ -44,10 +44,10 @@ async def _waits(member: Member) -> bool:
 
 
 async def _gone(member: Member, pid: int) -> None:
-    async def look() -> bool:
+    async def has_ended() -> bool:
         return not await member.sql("SELECT 1 FROM pg_stat_activity WHERE pid = $1", pid)
 
-    await eventually(look, f"session {pid} ended")
+    await eventually(has_ended, f"session {pid} ended")
 
 
 async def _cancel_in_the_wait(member: Member, session: asyncpg.Connection[asyncpg.Record], sql: str) -> None:
@@ -68,19 +68,19 @@ async def test_a_cancel_in_the_wait_loses_the_connection(one: Member) -> None:
     await session.execute("BEGIN")
     await session.execute("INSERT INTO t VALUES (2)")
     await _cancel_in_the_wait(one, session, "COMMIT")
-    assert await _rows(one) == [1, 2]  # committed here all the same: the outcome was unknown, and is told as that
+    assert await _rows(one) == [1, 2]  # committed locally, which is consistent with an unknown outcome
 
 
 async def test_statement_timeout_in_the_wait_loses_the_connection(one: Member) -> None:
-    """PostgreSQL stops that clock before a client's own commit; it runs on where a block commits by itself."""
+    """PostgreSQL stops the timer before a client's commit, but not before a COMMIT inside a DO block."""
     session = await one.connect(statement_timeout="300ms")
     with pytest.raises(LOST):
         await session.execute("DO $$ BEGIN INSERT INTO t VALUES (1); COMMIT; END $$")
     assert await _rows(one) == [1]
 
 
-async def test_answers_that_wait_in_the_buffer_reveal_nothing(one: Member) -> None:
-    """The extended protocol, and earlier answers to the same message."""
+async def test_buffered_results_do_not_reveal_the_commit(one: Member) -> None:
+    """Cover the extended protocol, and earlier results of a multi-statement query."""
     returning = "INSERT INTO t SELECT g, repeat('x', 100) FROM generate_series(1, 200) g RETURNING *"
     await _cancel_in_the_wait(one, await one.connect(), returning)
     await _cancel_in_the_wait(one, await one.connect(), "SELECT 1; BEGIN; INSERT INTO t VALUES (900); COMMIT; SELECT 1")
@@ -88,10 +88,10 @@ async def test_answers_that_wait_in_the_buffer_reveal_nothing(one: Member) -> No
 
 
 def _psql(member: Member, *commands: str) -> subprocess.CompletedProcess[str]:
-    words = [w for c in commands for w in ("-c", c)]
+    arguments = [w for c in commands for w in ("-c", c)]
     target = f"host={member.paths.socket_dir} port={member.box.port} user=postgres dbname=app"
     return subprocess.run(
-        [member.paths.bin / "psql", "-XAt", target, *words], capture_output=True, text=True, timeout=30, check=False
+        [member.paths.bin / "psql", "-XAt", target, *arguments], capture_output=True, text=True, timeout=30, check=False
     )
 
 
@@ -103,7 +103,7 @@ async def _psql_cancelled(member: Member) -> subprocess.CompletedProcess[str]:
 
 async def test_psql_sees_a_lost_connection(one: Member) -> None:
     done = await _psql_cancelled(one)
-    assert done.returncode == 2  # psql's word for a connection that went bad
+    assert done.returncode == 2  # psql's exit code for a lost connection
     assert "INSERT" not in done.stdout
     assert "closed the connection unexpectedly" in done.stderr
     assert "canceling wait" not in done.stderr
@@ -111,7 +111,7 @@ async def test_psql_sees_a_lost_connection(one: Member) -> None:
     assert "so that the client takes the outcome as unknown" in one.log.read_text()
 
 
-async def test_two_phase_commits_wait_and_are_lost_too(box: Box) -> None:
+async def test_cancelled_two_phase_commit_loses_the_connection(box: Box) -> None:
     one = await box.primary(
         preload=LIBRARIES,
         parameters={"shared_buffers": "16MB", "max_prepared_transactions": "5"},
@@ -128,7 +128,7 @@ async def test_two_phase_commits_wait_and_are_lost_too(box: Box) -> None:
     assert await _rows(one) == [1]
 
 
-async def test_the_row_is_there_when_the_standby_comes(box: Box, one: Member) -> None:
+async def test_cancelled_commit_reaches_a_later_standby(box: Box, one: Member) -> None:
     await _cancel_in_the_wait(one, await one.connect(), "INSERT INTO t VALUES (7)")
     two = await box.standby(2, one, preload=LIBRARIES)
     await one.server.quorum.set_standby_names(render_names(1, [two.name]))
@@ -137,7 +137,7 @@ async def test_the_row_is_there_when_the_standby_comes(box: Box, one: Member) ->
     assert await _rows(two) == [7, 8]
 
 
-async def test_ordinary_cancels_and_commits_are_as_ever(one: Member) -> None:
+async def test_ordinary_cancels_and_commits_are_unaffected(one: Member) -> None:
     session = await one.connect(statement_timeout="100ms")
     with pytest.raises(asyncpg.QueryCanceledError):
         await session.execute("SELECT pg_sleep(10)")
@@ -148,7 +148,7 @@ async def test_ordinary_cancels_and_commits_are_as_ever(one: Member) -> None:
     await session.close()
 
 
-async def test_a_terminated_session_in_the_wait_ends_as_postgresql_ends_it(one: Member) -> None:
+async def test_terminating_a_waiting_session_works_as_usual(one: Member) -> None:
     session = await one.connect()
     commit = asyncio.create_task(session.execute("INSERT INTO t VALUES (1)"))
     await one.sql("SELECT pg_terminate_backend($1)", await _waiting_pid(one))
@@ -156,8 +156,8 @@ async def test_a_terminated_session_in_the_wait_ends_as_postgresql_ends_it(one: 
         await commit
 
 
-async def test_nobody_can_hide_the_warning(one: Member) -> None:
-    """The superuser included: what is not logged would not be seen."""
+async def test_log_level_cannot_hide_the_warning(one: Member) -> None:
+    """This also applies to superusers, because the library sees only messages that are logged."""
     session = await one.connect()
     for level in ("error", "log", "fatal", "panic"):
         with pytest.raises(asyncpg.InvalidParameterValueError):
@@ -173,7 +173,7 @@ async def test_a_start_with_hidden_warnings_overrides_them(box: Box) -> None:
 
 
 async def test_without_the_library_the_answer_is_a_success_with_a_warning(box: Box) -> None:
-    """What it is there for; and the proof that the tests above can fail."""
+    """This shows why the library is needed, and that the tests above can fail."""
     one = await box.primary()
     await one.sql("CREATE TABLE t (i int PRIMARY KEY)", synchronous_commit="local")
     await one.server.quorum.set_standby_names(UNSATISFIABLE)

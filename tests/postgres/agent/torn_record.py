@@ -46,7 +46,7 @@ async def _kill_if_received_exactly(end: int, primary: Member, standbys: tuple[M
     assert writers
     for pid in writers:
         os.kill(pid, signal.SIGSTOP)
-    await asyncio.sleep(0.3)  # what they wrote before arrives
+    await asyncio.sleep(0.3)  # let their earlier writes arrive
     if {await _lsn(s, "pg_last_wal_receive_lsn") for s in standbys} == {end}:
         primary.kill()
         return True

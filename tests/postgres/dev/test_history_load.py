@@ -1,6 +1,7 @@
-"""The clients of the history tests against a PostgreSQL that nobody fails over: what one server shows must pass.
+"""Test the history clients against PostgreSQL without automatic failover.
 
-So whatever they find in a cluster is the cluster's. And what is taken away from under them must be found here, too.
+A single server must pass, so that any violation in a cluster is the cluster's fault. Deliberately lost writes must be
+detected.
 """
 
 from __future__ import annotations
@@ -34,7 +35,7 @@ async def history(load: Load) -> tuple[list[Op], Final]:
     return ops, await asyncio.to_thread(final, load.database)
 
 
-async def test_a_server_that_crashes_and_recovers_shows_nothing_wrong(box: Box, tmp_path: Path) -> None:
+async def test_crash_recovery_causes_no_violations(box: Box, tmp_path: Path) -> None:
     one = await box.primary()
     with Load(database(one), tmp_path / "history.jsonl", seed=3) as load:
         await asyncio.to_thread(load.flowing, more=600)
@@ -42,12 +43,14 @@ async def test_a_server_that_crashes_and_recovers_shows_nothing_wrong(box: Box, 
         await asyncio.sleep(0.3)
         await one.server.lifecycle.start_primary()
         await asyncio.to_thread(load.flowing, more=600)
-        ops, there = await history(load)
+        ops, final_state = await history(load)
     assert {op.workload for op in ops if op.ok} == WORKLOADS
-    assert check(ops, there).violations == ()
+    assert check(ops, final_state).violations == ()
 
     gone = next(op.value for op in ops if op.workload == "set" and op.ok)
-    found = check(ops, replace(there, sets={**there.sets, "set": [v for v in there.sets["set"] if v != gone]}))
+    found = check(
+        ops, replace(final_state, sets={**final_state.sets, "set": [v for v in final_state.sets["set"] if v != gone]})
+    )
     assert [(v.workload, v.rule) for v in found.violations] == [("set", "lost")]
 
 
@@ -62,20 +65,20 @@ async def test_waits_for_replication_that_time_out_are_unknown(box: Box, tmp_pat
         await asyncio.sleep(1.5)
         os.kill(receiver, signal.SIGCONT)
         await asyncio.to_thread(load.flowing, more=300)
-        ops, there = await history(load)
+        ops, final_state = await history(load)
     impatient = [op for op in ops if op.workload == "cancel" and op.outcome == "info"]
     assert any("WARNING" in op.error for op in impatient)
     assert not any("WARNING" in op.error for op in ops if op.workload != "cancel")
-    assert check(ops, there).violations == ()
+    assert check(ops, final_state).violations == ()
 
 
-async def test_a_standby_that_takes_over_without_the_last_writes_is_found(box: Box, tmp_path: Path) -> None:
-    """Asynchronous replication, its stream held up, and a promotion: the loss that everything here is about."""
+async def test_promotion_of_lagging_standby_is_detected_as_loss(box: Box, tmp_path: Path) -> None:
+    """Stall an asynchronous stream and promote the standby. The history tests exist to find this kind of loss."""
     one = await box.primary()
     two = await box.standby(2, one)
     with Load(database(one), tmp_path / "history.jsonl", seed=5) as load:
         await asyncio.to_thread(load.flowing, more=300)
-        (sender,) = one.children("walsender")  # not the receiver: what was sent to it already it would still read
+        (sender,) = one.children("walsender")  # a frozen receiver would later read the WAL that was already sent
         os.kill(sender, signal.SIGSTOP)
         await asyncio.to_thread(load.flowing, more=300)
         os.kill(sender, signal.SIGKILL)  # before anything wakes it up
@@ -84,15 +87,17 @@ async def test_a_standby_that_takes_over_without_the_last_writes_is_found(box: B
         await two.server.quorum.set_standby_names("")
         await two.server.promotion.promote(2)
         ops = await asyncio.to_thread(load.stop)
-        there = await asyncio.to_thread(final, database(two))
-    found = check(ops, there)
+        final_state = await asyncio.to_thread(final, database(two))
+    found = check(ops, final_state)
     assert found.lost > 50
     assert {v.workload for v in found.violations if v.rule == "lost"} >= {"set", "bank", "append-rr", "append-ser"}
 
 
-async def test_an_update_may_come_after_one_that_was_asked_for_later(box: Box) -> None:
-    """Why a write that its client gave up may show late (checks/register.py): a row's queue is not first come, first
-    served. Of the tries it takes only one to know, and about every second shows it."""
+async def test_waiting_updates_can_commit_out_of_order(box: Box) -> None:
+    """Row lock queues are not first come, first served, so an abandoned write may appear late (checks/register.py).
+
+    One reordering proves this, and about every second attempt shows one.
+    """
     one = await box.primary()
     await one.server.quorum.set_standby_names("")
     await one.sql("CREATE TABLE r (value int)")
@@ -111,4 +116,4 @@ async def test_an_update_may_come_after_one_that_was_asked_for_later(box: Box) -
         last.append(await one.value("SELECT value FROM r"))
         if last[-1] != 4:
             return
-    raise AssertionError(f"the last one asked for was the last one made every time: {last}")
+    raise AssertionError(f"the last update always committed last: {last}")

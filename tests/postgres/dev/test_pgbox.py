@@ -1,4 +1,4 @@
-"""What the tests with PostgreSQL stand on works wherever the clone is."""
+"""Test that the PostgreSQL test harness works wherever the repository is cloned."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ def test_programs_start_from_a_clone_in_a_folder_with_a_space(
     monkeypatch.setattr(sys, "executable", str(python))
     box = make_box(pg_rootfs.path, tmp_path)
     try:
-        told = subprocess.check_output([box.bin / "postgres", "--version"], text=True)
-        assert told.startswith("postgres (PostgreSQL) 17")
+        output = subprocess.check_output([box.bin / "postgres", "--version"], text=True)
+        assert output.startswith("postgres (PostgreSQL) 17")
     finally:
         shutil.rmtree(box.root)

@@ -1,4 +1,4 @@
-"""The S3 server that all tests of backups stand on really does what they rely on."""
+"""Test the behaviour of the local S3 server on which the backup tests rely."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ def server(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFact
         yield running
 
 
-def _refused(error: pytest.ExceptionInfo[ClientError]) -> int:
+def _status_code(error: pytest.ExceptionInfo[ClientError]) -> int:
     return int(error.value.response["ResponseMetadata"]["HTTPStatusCode"])
 
 
@@ -41,7 +41,7 @@ def test_put_is_refused_when_the_object_exists(server: S3Server) -> None:
     client.put_object(Bucket=BUCKET, Key="once", Body=b"first", IfNoneMatch="*")
     with pytest.raises(ClientError) as e:
         client.put_object(Bucket=BUCKET, Key="once", Body=b"second", IfNoneMatch="*")
-    assert _refused(e) == 412
+    assert _status_code(e) == 412
     assert client.get_object(Bucket=BUCKET, Key="once")["Body"].read() == b"first"
 
 
@@ -50,8 +50,8 @@ def _upload(server: S3Server, key: str, parts: list[bytes]) -> tuple[str, list[d
     upload = client.create_multipart_upload(Bucket=BUCKET, Key=key)["UploadId"]
     done = []
     for number, body in enumerate(parts, 1):
-        answer = client.upload_part(Bucket=BUCKET, Key=key, UploadId=upload, PartNumber=number, Body=body)
-        done.append({"PartNumber": number, "ETag": answer["ETag"]})
+        response = client.upload_part(Bucket=BUCKET, Key=key, UploadId=upload, PartNumber=number, Body=body)
+        done.append({"PartNumber": number, "ETag": response["ETag"]})
     return upload, done
 
 
@@ -70,7 +70,7 @@ def test_multipart_upload_appears_whole_and_only_once(server: S3Server) -> None:
         client.complete_multipart_upload(
             Bucket=BUCKET, Key="large", UploadId=second, MultipartUpload={"Parts": done}, IfNoneMatch="*"
         )
-    assert _refused(e) == 412
+    assert _status_code(e) == 412
     client.abort_multipart_upload(Bucket=BUCKET, Key="large", UploadId=second)
     assert not client.list_multipart_uploads(Bucket=BUCKET).get("Uploads")
 
@@ -79,8 +79,8 @@ def test_ranges_and_listings(server: S3Server) -> None:
     client = server.client()
     for i in range(5):
         client.put_object(Bucket=BUCKET, Key=f"list/{i}", Body=b"0123456789")
-    answer = client.get_object(Bucket=BUCKET, Key="list/0", Range="bytes=3-5")
-    assert answer["Body"].read() == b"345"
+    response = client.get_object(Bucket=BUCKET, Key="list/0", Range="bytes=3-5")
+    assert response["Body"].read() == b"345"
     pages = client.get_paginator("list_objects_v2").paginate(
         Bucket=BUCKET, Prefix="list/", PaginationConfig={"PageSize": 2}
     )
@@ -107,21 +107,21 @@ def test_a_killed_server_comes_back_with_its_data(server: S3Server) -> None:
     assert server.client().get_object(Bucket=BUCKET, Key="kept")["Body"].read() == b"data"
 
 
-def test_a_frozen_server_hangs_and_goes_on(server: S3Server) -> None:
+def test_frozen_server_hangs_until_thawed(server: S3Server) -> None:
     client = server.client()
     client.put_object(Bucket=BUCKET, Key="kept", Body=b"data")
     server.freeze()
     started = time.monotonic()
     try:
         with pytest.raises(BotoCoreError):
-            _impatient(server).get_object(Bucket=BUCKET, Key="kept")
+            _short_timeout_client(server).get_object(Bucket=BUCKET, Key="kept")
         assert time.monotonic() - started >= 1
     finally:
         server.thaw()
     assert client.get_object(Bucket=BUCKET, Key="kept")["Body"].read() == b"data"
 
 
-def _impatient(server: S3Server):  # type: ignore[no-untyped-def]  # boto3's client
+def _short_timeout_client(server: S3Server):  # type: ignore[no-untyped-def]  # boto3's client
     import boto3
     from botocore.config import Config
 
@@ -149,4 +149,4 @@ def test_wrong_keys_are_refused(server: S3Server, tmp_path: Path) -> None:
     )
     with pytest.raises(ClientError) as e:
         stranger.list_objects_v2(Bucket=BUCKET)
-    assert _refused(e) == 403
+    assert _status_code(e) == 403

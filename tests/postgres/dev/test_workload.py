@@ -1,4 +1,4 @@
-"""The outside client and CodePal against a real PostgreSQL: what they claim to see, they see."""
+"""Test the benchmark's external client and the CodePal workload against a real PostgreSQL server."""
 
 from __future__ import annotations
 
@@ -115,17 +115,17 @@ class Client:
             await asyncio.sleep(0.05)
 
     def kill(self) -> None:
-        """Ends it anyhow, when a test failed before `stop`."""
+        """Kill the client, in case a test failed before `stop`."""
         self._process.kill()
         self._process.communicate(timeout=20)
 
     async def stop(self) -> int:
-        """Ends it; returns when, in ns of CLOCK_MONOTONIC."""
+        """Stop the client. Return the time of the stop, in nanoseconds of CLOCK_MONOTONIC."""
         stopped = time.monotonic_ns()
         self._process.terminate()
-        _, said = await asyncio.to_thread(self._process.communicate, timeout=20)
-        assert self._process.returncode == 0, said.decode()
-        assert said == b""
+        _, stderr = await asyncio.to_thread(self._process.communicate, timeout=20)
+        assert self._process.returncode == 0, stderr.decode()
+        assert stderr == b""
         return stopped
 
 
@@ -148,11 +148,11 @@ async def ids(connection: Any, run: Run) -> set[int]:
 
 
 @pytest.mark.parametrize("durable", [True, False])
-async def test_the_client_sees_the_outage_and_tells_lost_writes_from_kept_ones(
+async def test_client_detects_outage_and_lost_writes(
     server: Server, start_client: Callable[[], Client], durable: bool
 ) -> None:
-    # Without waiting for the disk, a killed PostgreSQL loses what it acknowledged in the last moments: if the client
-    # did not see that, it would see no loss anywhere.
+    # With asynchronous commit, a killed PostgreSQL loses its last acknowledged writes. That case proves that the client
+    # can detect a loss.
     parameters = {"wal_buffers": "4MB"} if durable else {"synchronous_commit": "off", "wal_writer_delay": "10s"}
     server.start(**parameters)
     setup = await server.connect()
@@ -170,14 +170,14 @@ async def test_the_client_sees_the_outage_and_tells_lost_writes_from_kept_ones(
     stopped = await client.stop()
     connection = await server.connect()
     with client.log.open() as lines:
-        seen = figures(parse(lines), await ids(connection, client.run), fault=killed, until=stopped)
+        outcome = figures(parse(lines), await ids(connection, client.run), fault=killed, until=stopped)
     await connection.close(timeout=5)
-    assert bool(seen.lost) is not durable
-    assert seen.gap.seconds >= 0.5
-    assert not seen.gap.open_end
-    assert seen.gap.seconds <= seen.slowest_client
-    assert seen.failed > 0
-    assert seen.acknowledged >= 400
+    assert bool(outcome.lost) is not durable
+    assert outcome.gap.seconds >= 0.5
+    assert not outcome.gap.open_end
+    assert outcome.gap.seconds <= outcome.slowest_client
+    assert outcome.failed > 0
+    assert outcome.acknowledged >= 400
 
 
 async def test_a_cancelled_wait_for_replication_is_no_acknowledgement(
@@ -203,7 +203,7 @@ async def test_a_cancelled_wait_for_replication_is_no_acknowledgement(
     present = await ids(connection, client.run)
     await connection.close(timeout=5)
     warned = [a for a in attempts if a.error.startswith("WARNING")]
-    assert warned, "the server said success with a warning"
+    assert warned, "expected a success with a warning"
     assert {a.id for a in warned} <= present
     assert not [a for a in attempts if a.outcome == "ok"]
 
@@ -245,9 +245,9 @@ def test_the_same_seed_gives_the_same_rows() -> None:
     first = {table: list(rows) for table, rows in data.tables(7, scale)}
     assert first == {table: list(rows) for table, rows in data.tables(7, scale)}
     assert first != {table: list(rows) for table, rows in data.tables(8, scale)}
-    # Frozen: the figures of benchmarks are comparable only over the same rows.
+    # This value is pinned, because benchmark results are comparable only on the same rows.
     assert first["User"][0][0] == "c2b1412bec8eab7aff7cff031"
 
 
-def test_the_demo_size_is_what_it_promises() -> None:
+def test_demo_has_at_least_200000_rows() -> None:
     assert data.Scale().total >= 200_000

@@ -135,8 +135,8 @@ async def test_past_the_cap_wal_is_removed_and_the_loss_is_reported_until_the_sl
 async def test_the_slot_moves_with_the_primary_role_and_is_dropped_when_switched_off(sites: tuple[Site, Site]) -> None:
     home, away = sites
     for old, new in ((home, away), (away, home)):
-        old.wish(enabled=True, token="")
-        new.wish(enabled=False, token=await old.demoted())
+        old.configure_replica(enabled=True, token="")
+        new.configure_replica(enabled=False, token=await old.demoted())
         await new.leads()
         await old.follows()
         await slots_become(new, {SLOT: False})

@@ -9,7 +9,7 @@ from tests.postgres.pgbox import Authority, Member
 
 
 def mount(member: Member, source_ca: Authority, **files: str) -> None:
-    """The Secret that an administrator copied from the other site."""
+    """Mount the Secret that an administrator would copy from the source site."""
     folder = member.box.root / member.instance / "source"
     source_ca.issue(SOURCE_ROLE, folder)
     for name, text in files.items():

@@ -36,11 +36,11 @@ class Far:
     bucket: StoreSpec
     system: str
     keys: Path
-    """A folder for each."""
+    """The parent of each site's key folder."""
 
     @property
     def store(self) -> Store:
-        """The source's own folder."""
+        """The source cluster's folder in the bucket."""
         return open_store(self.bucket.below(f"home/n/c-{self.system}"))
 
     def stored(self) -> set[str]:
@@ -50,7 +50,7 @@ class Far:
         return _wal(open_store(self.bucket.below(f"away/n/c-{self.system}")))
 
     def mount(self, site: Site) -> None:
-        """What opens the source's archive."""
+        """Mount the key and the credentials for the source's archive."""
         site.member.paths = replace(
             site.member.paths, source_key=self.keys / "away", source_store=self.keys.parent / "credentials"
         )
@@ -70,13 +70,13 @@ class Far:
         )
 
     async def writes(self, row: int, *, finished: bool = True) -> None:
-        """`finished`: so that its segment can be archived."""
+        """Insert a row at the source. With `finished`, also switch WAL so that the segment can be archived."""
         await self.home.member.sql(f"INSERT INTO t VALUES ({row})")
         if finished:
             await self.home.member.sql("SELECT pg_switch_wal()")
 
     async def brings(self, rows: int, *to: Site) -> None:
-        """As late as an archive is, on a busy machine."""
+        """Wait until each site has `rows` rows. The timeout allows for archiving on a busy machine."""
         for site in to or (self.away,):
             await site.counts(rows, within=100)
 
@@ -97,40 +97,40 @@ async def far_sites(box: Box, monkeypatch: pytest.MonkeyPatch, server: S3Server,
         (folder / "keys" / site / "backup-key").write_bytes(KEY.secret)
     real = archiving.config_for
 
-    def here(*arguments: object) -> object:
-        """The Pods' mounts are folders of this test."""
-        made = real(*arguments)  # type: ignore[arg-type]
-        assert made.store.s3 is not None
-        s3 = replace(made.store.s3, credentials=str(folder / "credentials"))
-        return replace(made, key_folder=str(folder / "keys" / "home"), store=StoreSpec(s3=s3))
+    def local_config(*arguments: object) -> object:
+        """Replace the Pod's mount paths with this test's folders."""
+        config = real(*arguments)  # type: ignore[arg-type]
+        assert config.store.s3 is not None
+        s3 = replace(config.store.s3, credentials=str(folder / "credentials"))
+        return replace(config, key_folder=str(folder / "keys" / "home"), store=StoreSpec(s3=s3))
 
-    monkeypatch.setattr(archiving, "config_for", here)
-    assert source_archive.config_for is real, "which has folders of its own"
+    monkeypatch.setattr(archiving, "config_for", local_config)
+    assert source_archive.config_for is real, "the source archive must keep its own folders"
     async with two_sites(box, monkeypatch) as (home, away):
         s3 = bucket.s3
         assert s3 is not None
-        wish = ArchiveSettings(
+        archive = ArchiveSettings(
             bucket=s3.bucket, prefix=f"{s3.prefix}/home", region="us-east-1", endpoint=s3.endpoint, path_style=True,
             keys=("backup-key",), max_rate=None,
         )  # fmt: skip
-        home.archive = wish
-        away.archive = replace(wish, prefix=f"{s3.prefix}/away")
+        home.archive = archive
+        away.archive = replace(archive, prefix=f"{s3.prefix}/away")
         system = home.api.state.system_identifier
-        followed = replace(wish, prefix=f"{wish.prefix}/n/c-{system}")
+        followed = replace(archive, prefix=f"{archive.prefix}/n/c-{system}")
         away.replica = replace(away.replica, archive=followed)
-        found = Far(home, away, bucket, system, folder / "keys")
-        found.mount(away)
+        sites = Far(home, away, bucket, system, folder / "keys")
+        sites.mount(away)
         await home.start()
         await home.leads()
-        yield found
+        yield sites
 
 
 @pytest.fixture
 async def far(box: Box, monkeypatch: pytest.MonkeyPatch, s3server: S3Server, tmp_path: Path) -> AsyncIterator[Far]:
-    async with far_sites(box, monkeypatch, s3server, tmp_path) as found:
-        yield found
+    async with far_sites(box, monkeypatch, s3server, tmp_path) as sites:
+        yield sites
 
 
 def alone(site: Site) -> None:
-    """No way to the source's server."""
+    """Remove the source's host, so that `site` can follow only the archive."""
     site.replica = ReplicaConfig(enabled=True, host="", archive=site.replica.archive)

@@ -38,10 +38,10 @@ async def test_token_moves_primary_role_to_other_site_and_back(sites: tuple[Site
     state = away.api.state
     assert (state.mode, state.epoch, state.holder) == ("follow", 1, away.instance.me)
     for old, new, rows in ((home, away, 2), (away, home, 3)):
-        new.wish(enabled=True, token="")
-        old.wish(enabled=True, token="")
+        new.configure_replica(enabled=True, token="")
+        old.configure_replica(enabled=True, token="")
         token = await old.demoted()
-        new.wish(enabled=False, token=token)
+        new.configure_replica(enabled=False, token=token)
         await new.leads()
         assert new.api.state.mode == "alone"
         await new.member.sql("INSERT INTO t VALUES (2)")
@@ -53,22 +53,22 @@ async def test_token_moves_primary_role_to_other_site_and_back(sites: tuple[Site
 
 async def test_promotion_requires_a_token_that_is_valid_only_once(sites: tuple[Site, Site]) -> None:
     home, away = sites
-    away.wish(enabled=False)
+    away.configure_replica(enabled=False)
     await eventually(lambda: away.instance.report.site.get("promotion") == "refuse", "refused without a token")
     assert "needs replica.promotionToken" in away.instance.report.site["message"]
     await home.member.sql("INSERT INTO t VALUES (1)")
     await away.counts(1)  # replication continues
     await away.member.server.following.cut_stream()
     away.instance.standby.following = None
-    home.wish(enabled=True)
+    home.configure_replica(enabled=True)
     token = await home.demoted()
-    away.wish(token=token)
+    away.configure_replica(token=token)
     await away.leads()
     assert away.api.state.site is not None
     used = away.api.state.epoch
-    away.wish(enabled=True, token="")
+    away.configure_replica(enabled=True, token="")
     await away.demoted()
-    away.wish(enabled=False, token=token)
+    away.configure_replica(enabled=False, token=token)
     await eventually(
         lambda: away.instance.report.site.get("promotion") == "refuse", "refused the second time", within=30
     )
@@ -82,11 +82,11 @@ async def test_role_change_survives_crashes_after_demotion_and_promotion(
     sites: tuple[Site, Site], *, lost: bool
 ) -> None:
     home, away = sites
-    home.api.lose = away.api.lose = int(lost)
-    home.wish(enabled=True)
+    home.api.responses_to_lose = away.api.responses_to_lose = int(lost)
+    home.configure_replica(enabled=True)
     token = await home.demoted()
     await home.crash()
-    away.wish(enabled=False, token=token)
+    away.configure_replica(enabled=False, token=token)
     await eventually(lambda: away.api.state.mode == "alone", "the promotion is decided", within=60)
     await away.crash()
     await home.start()
@@ -100,11 +100,11 @@ async def test_role_change_survives_crashes_after_demotion_and_promotion(
 
 async def switch_sites(home: Site, away: Site) -> dict[str, Any]:
     """Move the primary role to `away` with a token. Return the Lease that `away` had cached before."""
-    home.wish(enabled=True)
+    home.configure_replica(enabled=True)
     token = await home.demoted()
     before = away.files.lease()
     assert before is not None
-    away.wish(enabled=False, token=token)
+    away.configure_replica(enabled=False, token=token)
     await away.leads()
     await eventually(lambda: away.api.state.promoting is None, "the promotion is recorded", within=20)
     return before
@@ -114,7 +114,7 @@ async def restart_from_cached_lease(before: dict[str, Any], site: Site) -> None:
     """Kill the instance and restart it from the cached Lease `before`, with the API server unavailable."""
     await site.crash()
     site.files.write_lease(before)
-    site.api.away = True
+    site.api.unavailable = True
     await site.start()
 
 
@@ -130,7 +130,7 @@ async def test_primary_started_as_standby_from_stale_lease_becomes_primary_again
     epoch = away.api.state.epoch
     await restart_from_cached_lease(before, away)
     await eventually(lambda: away.instance.server_role == "standby", "it runs as a standby", within=30)
-    away.api.away = False
+    away.api.unavailable = False
     await away.leads()
     await away.counts(1)
     assert away.api.state.timeline > timeline
@@ -144,7 +144,7 @@ async def test_stale_cached_lease_never_causes_a_rewind(sites: tuple[Site, Site]
     home, away = sites
     before = await switch_sites(home, away)
     await home.follows()
-    home.wish(enabled=False, forced=True)
+    home.configure_replica(enabled=False, forced=True)
     await home.leads()
     await home.member.sql("INSERT INTO t VALUES (7), (8)")
     await away.member.sql("INSERT INTO t VALUES (2), (3), (4)")  # acknowledged by the primary of its own Lease
@@ -153,21 +153,21 @@ async def test_stale_cached_lease_never_causes_a_rewind(sites: tuple[Site, Site]
     await eventually(
         lambda: expected in away.instance.report.site.get("problem", ""), "the reason is reported", within=40
     )
-    away.api.away = False
+    away.api.unavailable = False
     await away.leads()
     await away.counts(3)
 
 
 async def test_old_primary_keeps_acknowledged_writes_after_forced_promotion(sites: tuple[Site, Site]) -> None:
     home, away = sites
-    away.wish(enabled=False, forced=True)
+    away.configure_replica(enabled=False, forced=True)
     await away.leads()
     assert away.api.state.site is not None
     assert away.api.state.site.forced
     assert away.api.state.timeline >= 17
     await away.member.sql("INSERT INTO t VALUES (1)")
     await home.member.sql("INSERT INTO t VALUES (2), (3)")
-    home.wish(enabled=True)
+    home.configure_replica(enabled=True)
     await home.demoted()
     expected = "lacks its last writes"
     await eventually(
@@ -182,7 +182,7 @@ async def test_demotion_is_refused_if_source_is_another_database(sites: tuple[Si
     await other.server.datadir.initdb()
     await other.server.lifecycle.start_primary()
     await other.server.bootstrap.bootstrap_sql("app", "app", "secret", None)
-    home.wish(enabled=True, host=other.address)
+    home.configure_replica(enabled=True, host=other.address)
     await eventually(lambda: home.instance.report.site.get("promotion") == "refuse", "refused", within=30)
     assert "can never follow the source" in home.instance.report.site["message"]
     assert home.api.state.mode == "alone"
@@ -234,10 +234,10 @@ async def test_cascading_instance_takes_over_as_designated_primary(sites: tuple[
     await three.counts(3)
     assert two.api.state.claimed == 1
 
-    home.wish(enabled=True)
+    home.configure_replica(enabled=True)
     token = await home.demoted()
     for each in (two, three):
-        each.wish(enabled=False, token=token)
+        each.configure_replica(enabled=False, token=token)
     await two.leads()
     await eventually(lambda: two.api.state.mode == "quorum", "it has a voter again", within=40)
     await two.member.sql("INSERT INTO t VALUES (4)")
@@ -308,7 +308,7 @@ async def _streams_from(source: Site, member: Site) -> bool:
 async def test_a_demotion_waits_until_logical_slots_are_dropped(sites: tuple[Site, Site]) -> None:
     home, _ = sites
     await home.member.sql("SELECT pg_create_logical_replication_slot('cdc', 'pgoutput')")
-    home.wish(enabled=True)
+    home.configure_replica(enabled=True)
     await eventually(lambda: home.instance.report.site.get("promotion") == "refuse", "refused", within=30)
     assert "the logical slots cdc cannot move" in home.instance.report.site["message"]
     await home.member.sql("INSERT INTO t VALUES (1)")

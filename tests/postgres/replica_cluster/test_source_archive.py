@@ -39,9 +39,9 @@ async def test_archive_only_replica_follows_and_can_be_force_promoted(far: Far) 
 
     # The source switches timeline in the middle of a segment, and skips timeline numbers.
     await far.writes(0, finished=False)
-    home.wish(enabled=True)
+    home.configure_replica(enabled=True)
     await home.demoted()
-    home.wish(enabled=False, forced=True)
+    home.configure_replica(enabled=False, forced=True)
     await home.leads()
     timeline = home.api.state.timeline
     assert timeline > 2
@@ -55,7 +55,7 @@ async def test_archive_only_replica_follows_and_can_be_force_promoted(far: Far) 
     await eventually(lambda: newest in far.stored(), "the last segment is stored", within=60)
     await home.crash()
     before = far.stored()
-    away.wish(enabled=False, forced=True)
+    away.configure_replica(enabled=False, forced=True)
     await away.leads()
     assert await away.count() == 6
     await away.member.sql("INSERT INTO t VALUES (6)")
@@ -75,9 +75,9 @@ async def test_promotion_by_token_works_through_the_archive(far: Far) -> None:
     await away.start()
     await far.replays()
     await far.writes(2, finished=False)
-    home.wish(enabled=True)
+    home.configure_replica(enabled=True)
     token = await home.demoted()
-    away.wish(enabled=False, token=token)
+    away.configure_replica(enabled=False, token=token)
     await away.leads()
     await away.member.sql("INSERT INTO t VALUES (3)")
     assert await away.count() == 3
@@ -92,7 +92,7 @@ async def test_archive_bridges_a_streaming_outage(far: Far) -> None:
     await away.start()
     await away.follows()
     host = away.replica.host
-    away.wish(host="127.0.0.99")
+    away.configure_replica(host="127.0.0.99")
     await far.writes(1)
     await far.replays()
     await eventually(lambda: "127.0.0.99" in away.instance.report.site["problem"], "the unreachable host is reported")
@@ -132,7 +132,7 @@ async def test_wrong_archive_folder_and_missing_key_are_reported(far: Far) -> No
     away.replica = replace(away.replica, archive=replace(good, prefix=f"{good.prefix}0"))
     await away.start()
     await eventually(lambda: "is not a cluster's folder" in away.instance.report.reason, "another folder", within=60)
-    away.wish(archive=good)
+    away.configure_replica(archive=good)
     await far.replays()
 
     # The source's key is rotated before the replica site receives the new key.
@@ -221,7 +221,7 @@ async def test_cascading_instance_takes_over_archive_replay(far: Far, box: Box) 
     await far.brings(4, two)
     assert three.instance.report.site["replays"]
     for each in (two, three):
-        each.wish(enabled=False, forced=True)
+        each.configure_replica(enabled=False, forced=True)
     await three.leads()
     await three.member.sql("INSERT INTO t VALUES (5)")
     await far.brings(5, two)

@@ -48,7 +48,7 @@ class Unfenced(StandIn):
 
 @pytest.fixture
 async def sites(box: Box, monkeypatch: pytest.MonkeyPatch, request: pytest.FixtureRequest) -> AsyncIterator[list[Site]]:
-    """Three instances or more: the first leads, and the third is to stream from the second."""
+    """Yield three or more instances. The first is the primary, and the third cascades from the second."""
     monkeypatch.setattr(pgsites, "StandIn", Unfenced)
     monkeypatch.setattr(leadership, "_secret", lambda name, *_: "secret" if name == "app" else None)
     monkeypatch.setattr(relay, "WELL_FOR", 3 * relay.SECOND)
@@ -57,12 +57,12 @@ async def sites(box: Box, monkeypatch: pytest.MonkeyPatch, request: pytest.Fixtu
     monkeypatch.setattr(Environment, "hostname", lambda _, instance: instance)  # as in the certificates here
     real = settings.server_settings
     upstream = follow.Follower.upstream
-    places = ReplicaAddresses
+    real_addresses = ReplicaAddresses
 
-    def from_here(addresses: dict[str, str]) -> ReplicaAddresses:
-        return places(dict.fromkeys(addresses, "127.0.0.1"))  # from where all connect on one machine
+    def local_addresses(addresses: dict[str, str]) -> ReplicaAddresses:
+        return real_addresses(dict.fromkeys(addresses, "127.0.0.1"))  # all local connections come from this address
 
-    def here(instance: Instance, names: str, *, gate: GateMode) -> ServerSettings:
+    def local_settings(instance: Instance, names: str, *, gate: GateMode) -> ServerSettings:
         own = next(m for m in box.members if m.instance == instance.env.instance).settings
         made = real(instance, names, gate=gate)
         return replace(
@@ -70,14 +70,14 @@ async def sites(box: Box, monkeypatch: pytest.MonkeyPatch, request: pytest.Fixtu
             system_user=own.system_user,
         )  # fmt: skip
 
-    def of_this_box(self: follow.Follower, source: Named, address: str) -> Upstream:
+    def local_upstream(self: follow.Follower, source: Named, address: str) -> Upstream:
         return replace(upstream(self, source, address), port=box.port)
 
     async def reachable(address: str) -> None: ...
 
-    monkeypatch.setattr(leadership, "ReplicaAddresses", from_here)
-    monkeypatch.setattr(settings, "server_settings", here)
-    monkeypatch.setattr(follow.Follower, "upstream", of_this_box)
+    monkeypatch.setattr(leadership, "ReplicaAddresses", local_addresses)
+    monkeypatch.setattr(settings, "server_settings", local_settings)
+    monkeypatch.setattr(follow.Follower, "upstream", local_upstream)
     monkeypatch.setattr(follow, "_reachable", reachable)
 
     one = await box.primary()
@@ -88,9 +88,9 @@ async def sites(box: Box, monkeypatch: pytest.MonkeyPatch, request: pytest.Fixtu
     me = Named(one.instance, MemberFiles(one.paths.volume / "member").ensure_incarnation("claim").id)
     api = Api(LeaseState(1, me, one.instance, mode="alone", system_identifier=status.system_identifier, opened=True))
     cluster: dict[str, Site] = {}
-    nothing = ReplicaConfig(enabled=False, host="")
+    no_source = ReplicaConfig(enabled=False, host="")
     made = [
-        Site(member, api, nothing, cluster)
+        Site(member, api, no_source, cluster)
         for member in (one, *map(box.member, range(2, 1 + getattr(request, "param", 3))))
     ]
     try:
@@ -105,26 +105,26 @@ async def sites(box: Box, monkeypatch: pytest.MonkeyPatch, request: pytest.Fixtu
 
 async def start(site: Site) -> None:
     await site.start()
-    cascade(site, wanted=True)
+    cascade(site, enabled=True)
 
 
-def cascade(site: Site, *, wanted: bool, number: int = 0) -> None:
-    """What `site` is told. Where `number` is absent nobody votes: the primary leads alone."""
+def cascade(site: Site, *, enabled: bool, number: int = 0) -> None:
+    """Set the cascading configuration of `site`. By default (`number` = 0), the primary has no voters."""
     assert site.instance.config is not None
-    cascading = {"orders-3": "orders-2"} if wanted else {}
+    cascading = {"orders-3": "orders-2"} if enabled else {}
     site.instance.config = replace(site.instance.config, number=number, cascading=cascading)
 
 
 async def streams(upstream: Site, member: Site) -> None:
-    """Waits until `member` gets its WAL from `upstream` and from nobody else."""
+    """Wait until `member` streams from `upstream`."""
 
-    async def there() -> bool:
+    async def is_streaming() -> bool:
         if upstream.instance.postgres.status is None:
             return False
         senders = await upstream.member.server.queries.replication()
         return any(s.application_name == str(member.instance.me) and s.state == "streaming" for s in senders)
 
-    await eventually(there, f"{member.member.instance} streams from {upstream.member.instance}", within=60)
+    await eventually(is_streaming, f"{member.member.instance} streams from {upstream.member.instance}", within=60)
 
 
 async def write(site: Site, rows: int) -> None:
@@ -137,7 +137,7 @@ async def lead_by_force(site: Site) -> None:
     async def taken() -> bool:
         try:
             await take_over(site.instance, epoch)
-        except Refused:  # it was heard a moment ago
+        except Refused:  # the old primary has not been silent for long enough
             return False
         return True
 

@@ -1,6 +1,6 @@
-"""A cascading replica as its agent drives it, with real servers: past the loss of its relay, and over failovers.
+"""Test a cascading replica with real agents and servers, through the loss of its relay and through failovers.
 
-The parts are those of `pgsites.py`. The primary leads alone, so each failover is a takeover that somebody forces.
+The harness is `pgsites.py`. The primary has no voters, so each failover is a forced takeover.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ __all__ = ["sites"]
 pytestmark = pytest.mark.timeout(240)
 
 
-async def copies_a_slot(primary: Site, replica: Site) -> None:
+async def create_synced_slot(primary: Site, replica: Site) -> None:
     """Makes a logical slot that survives failovers, and waits until `replica` has its copy."""
     one = primary.member
     other = replica.member
@@ -45,25 +45,25 @@ async def has_no_copy(site: Site) -> bool:
     try:
         return await site.member.value("SELECT count(*) FROM pg_replication_slots WHERE slot_type = 'logical'") == 0
     except (asyncpg.PostgresError, asyncpg.InternalClientError, OSError):
-        return False  # it starts again
+        return False  # the server is restarting
 
 
-async def test_it_streams_from_its_relay_and_past_its_loss(sites: list[Site]) -> None:
+async def test_replica_streams_from_relay_and_survives_its_loss(sites: list[Site]) -> None:
     one, two, three = sites
     await streams(two, three)
     await write(one, 10)
     await three.counts(10)
     names = [s.application_name for s in await one.member.server.queries.replication()]
-    assert str(three.instance.me) not in names, "the primary is spared"
+    assert str(three.instance.me) not in names, "the replica must not stream from the primary"
 
-    def read_there() -> bool:
+    def serves_reads() -> bool:
         routed = one.instance.routing.routed  # type: ignore[attr-defined]  # a stand-in
         return [e["targetRef"]["name"] for e in routed.get("ro", ())] == ["orders-2", "orders-3"]
 
-    await eventually(read_there, "readers are led to it")
+    await eventually(serves_reads, "the read Service includes the replica")
 
     async def slots_are_free() -> bool:
-        """On every member, with no rows kept on the primary for readers that the relay speaks for."""
+        """Check that the slot has advanced on every member, and retains no rows on the primary (the relay's does)."""
         lsn = one.instance.primary.relayed_lsns.get("orders-3", 0)
         kept = [
             s
@@ -80,11 +80,11 @@ async def test_it_streams_from_its_relay_and_past_its_loss(sites: list[Site]) ->
         )
 
     written = await one.member.server.quorum.write_record()
-    await eventually(slots_are_free, "no slot holds back WAL that it has", within=40)
+    await eventually(slots_are_free, "no slot retains WAL that the replica has", within=40)
 
     await two.crash()
     await streams(one, three)
-    await eventually(lambda: "orders-2 does not answer" in three.instance.report.reason, "it says why")
+    await eventually(lambda: "orders-2 does not answer" in three.instance.report.reason, "the reason is reported")
     await write(one, 5)
     await three.counts(15)
     await start(two)
@@ -93,7 +93,7 @@ async def test_it_streams_from_its_relay_and_past_its_loss(sites: list[Site]) ->
     await three.counts(20)
 
 
-async def test_it_goes_on_over_a_failover_to_its_relay_and_away_from_it(sites: list[Site]) -> None:
+async def test_replica_follows_failover_to_and_from_its_relay(sites: list[Site]) -> None:
     one, two, three = sites
     await streams(two, three)
     await write(one, 10)
@@ -121,29 +121,29 @@ async def test_it_goes_on_over_a_failover_to_its_relay_and_away_from_it(sites: l
 
 
 @pytest.mark.parametrize("sites", [4], indirect=True)
-async def test_what_the_new_primary_lacks_goes_from_relay_and_replica(sites: list[Site]) -> None:
-    """The fourth has less and leads: by the Lease alone, for a takeover would be refused."""
-    one, two, three, less = sites
+async def test_relay_and_replica_discard_wal_that_new_primary_lacks(sites: list[Site]) -> None:
+    """A lagging fourth instance becomes primary. The test edits the Lease, because a takeover would be refused."""
+    one, two, three, lagging = sites
     await streams(two, three)
     await write(one, 10)
-    await less.counts(10)
-    async with less.instance.control:  # its agent would attach it again
-        await less.member.server.following.cut_stream()
+    await lagging.counts(10)
+    async with lagging.instance.control:  # its agent would attach it again
+        await lagging.member.server.following.cut_stream()
         await write(one, 5)
         await three.counts(15)
         await one.crash()
-        winner = less.instance.me
-        position = await less.instance.position()
+        winner = lagging.instance.me
+        position = await lagging.instance.position()
         assert winner is not None
-        await less.instance.leases.change(
+        await lagging.instance.leases.change(
             lambda s: lease_changes.force_takeover(s, winner, s.epoch + 1, position, new_nonce())
         )
-    await less.leads()
-    await write(less, 2)
+    await lagging.leads()
+    await write(lagging, 2)
     for site in (two, three):
         await site.counts(12, within=90)
     await streams(two, three)
-    await write(less, 1)
+    await write(lagging, 1)
     await three.counts(13)
     assert three.api.state.holder == winner
 
@@ -151,10 +151,10 @@ async def test_what_the_new_primary_lacks_goes_from_relay_and_replica(sites: lis
 async def test_a_replica_that_begins_to_cascade_gives_up_its_copies_of_logical_slots(sites: list[Site]) -> None:
     one, two, three = sites
     await streams(two, three)
-    cascade(three, wanted=False)
+    cascade(three, enabled=False)
     await streams(one, three)
-    await copies_a_slot(one, three)
-    cascade(three, wanted=True)
+    await create_synced_slot(one, three)
+    cascade(three, enabled=True)
     await eventually(lambda: has_no_copy(three), "the copy is gone", within=60)
     await streams(two, three)
     await write(one, 3)
@@ -163,14 +163,14 @@ async def test_a_replica_that_begins_to_cascade_gives_up_its_copies_of_logical_s
 
 
 async def test_a_voter_that_begins_to_cascade_holds_up_no_commit(sites: list[Site]) -> None:
-    """It knows of it first, and stays where the primary sees its stream until that has let go of it."""
+    """The voter gets the new configuration first, but streams from the primary until it is no longer a voter."""
     one, two, three = sites
     for site in sites:
-        cascade(site, wanted=False, number=1)
+        cascade(site, enabled=False, number=1)
     await eventually(lambda: len(one.api.state.voters) == 2, "both vote", within=60)
-    await copies_a_slot(one, three)
+    await create_synced_slot(one, three)
     postmaster = three.member.server.postmaster()
-    cascade(three, wanted=True, number=1)
+    cascade(three, enabled=True, number=1)
     await asyncio.sleep(follow.SLOTS_EVERY / SECOND + 2)
     await streams(one, three)
     assert three.member.server.postmaster() == postmaster, "commits may wait for it"
@@ -178,7 +178,7 @@ async def test_a_voter_that_begins_to_cascade_holds_up_no_commit(sites: list[Sit
         "it may be elected"
     )
     for site in (one, two):
-        cascade(site, wanted=True, number=1)
+        cascade(site, enabled=True, number=1)
     await streams(two, three)
     await eventually(lambda: has_no_copy(three), "the copy is gone", within=60)
     await streams(two, three)
@@ -189,10 +189,10 @@ async def test_a_voter_that_begins_to_cascade_holds_up_no_commit(sites: list[Sit
     await three.counts(3)
 
 
-async def test_a_delayed_replica_that_somebody_paused_stays_so_over_a_failover(
+async def test_paused_delayed_replica_stays_paused_across_failover(
     sites: list[Site], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """It has the last copy of what a mistake destroyed. One without a delay is resumed: others read there."""
+    """It may hold the last copy of data deleted by mistake. A replica without a delay is resumed for its readers."""
     monkeypatch.setattr(replica_repair, "PAUSED_FOR", 3 * replica_repair.SECOND)
     one, two, three = sites
     await write(one, 10)
@@ -200,7 +200,7 @@ async def test_a_delayed_replica_that_somebody_paused_stays_so_over_a_failover(
     for site in sites:
         assert site.instance.config is not None
         site.instance.config = replace(site.instance.config, cascading={}, delays={"orders-3": 2})
-    await eventually(lambda: _is_late(three), "it is late")
+    await eventually(lambda: _is_delayed(three), "the delay is applied")
     for site in (two, three):
         await site.member.sql("SELECT pg_wal_replay_pause()")
     started = await three.member.value("SELECT pg_postmaster_start_time()")
@@ -211,12 +211,12 @@ async def test_a_delayed_replica_that_somebody_paused_stays_so_over_a_failover(
     await one.crash()
     await lead_by_force(two)
     await write(two, 3)
-    await asyncio.sleep(follow.SILENT_STREAM / SECOND + 25)  # long enough for each remedy of a lost stream
+    await asyncio.sleep(follow.SILENT_STREAM / SECOND + 25)  # long enough for every repair of a lost stream
     assert await three.count() == 10
     assert await three.member.value("SELECT pg_postmaster_start_time()") == started
     await three.member.sql("SELECT pg_wal_replay_resume()")
     await three.counts(3, within=60)
 
 
-async def _is_late(site: Site) -> bool:
+async def _is_delayed(site: Site) -> bool:
     return await site.member.value("SHOW recovery_min_apply_delay") == "2s"

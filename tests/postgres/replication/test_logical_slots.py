@@ -1,4 +1,4 @@
-"""Logical slots over switchovers and failovers, with a real consumer: no change is missing, none is taken back."""
+"""Test with a real consumer that logical slots survive switchovers and failovers without lost or phantom changes."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ pytestmark = pytest.mark.timeout(240)
 
 
 class Consumer:
-    """pg_recvlogical, started again on whichever member leads, as a connector would be."""
+    """pg_recvlogical, restarted against the current primary as a connector would be."""
 
     def __init__(self, box: Box) -> None:
         self._box = box
@@ -70,14 +70,17 @@ async def _cluster(box: Box) -> tuple[Member, Member, Member]:
     await one.sql("CREATE TABLE t (i int PRIMARY KEY)")
     await one.server.logical.set_standby_slots([two.slot])
     await one.value("SELECT pg_create_logical_replication_slot('cdc', 'test_decoding', false, false, true)")
-    await _copied(one, two, three)
+    await _wait_for_synced_slot(one, two, three)
     return one, two, three
 
 
-async def _copied(one: Member, *standbys: Member) -> None:
-    """A copy is whole once the consumer has moved past the rows and the WAL that the standby lacked at first."""
+async def _wait_for_synced_slot(one: Member, *standbys: Member) -> None:
+    """Wait until the slot is usable on each standby.
 
-    async def whole(member: Member) -> bool:
+    The consumer must first move past the rows and the WAL that the standby initially lacked.
+    """
+
+    async def is_usable(member: Member) -> bool:
         await member.server.logical.wake_slot_worker()
         await one.sql("SELECT pg_log_standby_snapshot()")
         if not await _pids(one):
@@ -85,7 +88,7 @@ async def _copied(one: Member, *standbys: Member) -> None:
         return [s.name for s in await member.server.logical.failover_slots() if s.synced and s.usable] == ["cdc"]
 
     for member in standbys:
-        await eventually(lambda m=member: whole(m), f"{member.instance} copies the slot", within=60)
+        await eventually(lambda m=member: is_usable(m), f"{member.instance} copies the slot", within=60)
 
 
 async def test_a_switchover_and_a_failover_lose_no_change(box: Box, consumer: Consumer) -> None:
@@ -94,7 +97,7 @@ async def test_a_switchover_and_a_failover_lose_no_change(box: Box, consumer: Co
     await one.sql("INSERT INTO t SELECT generate_series(1, 500)")
     await eventually(lambda: len(consumer.seen()) >= 500, "the first changes arrive")
 
-    # planned: consumers end, then a clean stop, and the heir goes on
+    # Switchover: terminate the consumers, stop cleanly and promote the target.
     await one.server.logical.terminate_consumers()
     assert await one.server.lifecycle.stop("fast")
     await two.server.following.cut_stream()
@@ -110,11 +113,11 @@ async def test_a_switchover_and_a_failover_lose_no_change(box: Box, consumer: Co
     await two.sql("INSERT INTO t SELECT generate_series(501, 1000)")
     await eventually(lambda: len(consumer.seen()) >= 1000, "the changes after the switchover arrive")
 
-    # the old primary's own slot of that name is in the way of the copy, until it goes
+    # The old primary's own slot blocks the synchronized slot of the same name until it is dropped.
     assert await one.server.logical.drop_leftovers() == ["cdc"]
-    await _copied(two, one, three)
+    await _wait_for_synced_slot(two, one, three)
 
-    # unplanned, while changes are made and read
+    # Failover, while changes are being written and consumed.
     writer = asyncio.create_task(_write(two, 1001))
     await eventually(lambda: len(consumer.seen()) >= 1200, "changes arrive meanwhile")
     two.kill()
@@ -140,7 +143,7 @@ async def test_a_switchover_and_a_failover_lose_no_change(box: Box, consumer: Co
 
 
 async def _write(member: Member, first: int) -> list[int]:
-    """Single rows until the server is gone; those that were acknowledged."""
+    """Insert rows one by one until the server dies. Return the acknowledged ones."""
     done: list[int] = []
     session = await member.connect()
     with suppress(Exception):
@@ -161,14 +164,14 @@ async def test_a_consumer_sees_nothing_that_k_voters_have_not_flushed(box: Box, 
         await one.sql("INSERT INTO t VALUES (2)", synchronous_commit="local")
         await asyncio.sleep(1.0)
         assert consumer.seen() == [1]
-        # the voter is away: another takes its place, and the consumer goes on
+        # Another voter replaces the frozen one, and the consumer continues.
         await one.server.logical.set_standby_slots([three.slot])
         await eventually(lambda: consumer.seen() == [1, 2], "the change arrives by the other voter")
     finally:
         os.kill(receiver, signal.SIGCONT)
 
 
-async def test_ending_consumers_sees_them_gone(box: Box, consumer: Consumer) -> None:
+async def test_terminate_consumers_waits_for_their_exit(box: Box, consumer: Consumer) -> None:
     one, *_ = await _cluster(box)
     consumer.follow(one)
     await eventually(lambda: _pids(one), "it reads")
@@ -182,34 +185,34 @@ async def _pids(member: Member) -> list[int]:
     return [s.pid for s in await member.server.logical.failover_slots() if s.pid is not None]
 
 
-async def test_a_worker_that_waits_for_a_dead_primary_holds_up_no_promotion(box: Box) -> None:
+async def test_slot_sync_worker_waiting_for_dead_primary_does_not_delay_promotion(box: Box) -> None:
     one, two, three = await _cluster(box)
     await eventually(lambda: two.children("slotsync"), "the worker runs")
     for pid in processes.working_in(one.paths.pgdata):
         os.kill(pid, signal.SIGSTOP)
-    await asyncio.sleep(2.5)  # its next question is never answered
+    await asyncio.sleep(2.5)  # the worker's next query hangs
     begun = asyncio.get_running_loop().time()
     await two.server.following.cut_stream()
     await two.server.slots.ensure_slots({one.slot: None, three.slot: None})
     await two.server.promotion.promote(2)
-    assert asyncio.get_running_loop().time() - begun < 8.0  # a promotion is given up after 10
+    assert asyncio.get_running_loop().time() - begun < 8.0  # a promotion times out after 10 s
     assert [(s.name, s.synced, s.usable) for s in await two.server.logical.failover_slots()] == [("cdc", True, True)]
 
 
-async def test_a_deposed_primary_forgets_the_rows_it_kept(box: Box) -> None:
-    """hot_standby_feedback is remembered by the slot; by the feedback of a standby it reached the new primary."""
+async def test_former_primary_clears_stale_slot_xmin(box: Box) -> None:
+    """A slot remembers the xmin from hot_standby_feedback, and a standby would pass it on to the new primary."""
     one = await box.primary()
     two = await box.standby(2, one)
     reader = await two.connect()
     await reader.execute("BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT count(*) FROM pg_class")
-    keeps = "SELECT xmin IS NOT NULL FROM pg_replication_slots WHERE slot_name = $1"
+    has_xmin = "SELECT xmin IS NOT NULL FROM pg_replication_slots WHERE slot_name = $1"
 
     async def kept() -> bool:
-        return bool(await one.value(keeps, two.slot))
+        return bool(await one.value(has_xmin, two.slot))
 
     await eventually(kept, "the slot keeps rows", within=30)
     await one.server.slots.ensure_slots({two.slot: None})
-    assert await kept(), "a primary's stays as it is"
+    assert await kept(), "a primary's slot must be unchanged"
     assert await one.server.lifecycle.stop("fast")
     await two.server.following.cut_stream()
     await two.server.slots.ensure_slots({one.slot: None})
@@ -225,7 +228,7 @@ async def test_a_deposed_primary_forgets_the_rows_it_kept(box: Box) -> None:
     await reader.close()
 
 
-async def test_the_list_is_refused_in_time_when_nobody_shows_it(box: Box) -> None:
+async def test_setting_standby_slots_times_out_if_not_applied(box: Box) -> None:
     one = await box.primary()
     (postmaster,) = [one.server.postmaster()]
     assert postmaster is not None
@@ -237,7 +240,7 @@ async def test_the_list_is_refused_in_time_when_nobody_shows_it(box: Box) -> Non
         os.kill(postmaster, signal.SIGCONT)
 
 
-async def test_a_subscriber_may_be_slow_and_a_standby_may_not(box: Box) -> None:
+async def test_slow_subscriber_is_kept_but_silent_standby_is_dropped(box: Box) -> None:
     one = await box.primary()
     two = await box.standby(2, one)
     other = await box.primary(3)
@@ -252,21 +255,21 @@ async def test_a_subscriber_may_be_slow_and_a_standby_may_not(box: Box) -> None:
     await other.sql("ALTER TABLE t ENABLE ALWAYS TRIGGER slow")
     source = f"host={one.address} port={box.port} user=cdc password=x dbname=app sslmode=require"
     await other.sql(f"CREATE SUBSCRIPTION s CONNECTION '{source}' PUBLICATION p WITH (copy_data = false)")
-    # more than the kernel keeps for a reader: the end of the transaction is sent when the slow row is done
+    # This exceeds the socket buffers, so the end of the transaction is sent only after the slow row.
     insert = "INSERT INTO t SELECT i, repeat('x', 1000000) FROM generate_series(1, 30) i"
     await one.sql(insert)
     await eventually(lambda: other.value("SELECT count(*) = 30 FROM t"), "the transaction arrives", within=30)
 
     (receiver,) = two.children("walreceiver")
     os.kill(receiver, signal.SIGSTOP)
-    await eventually(lambda: _alone(one, two), "the sender of a silent standby ends", within=10)
+    await eventually(lambda: _is_disconnected(one, two), "the sender of a silent standby ends", within=10)
     os.kill(receiver, signal.SIGCONT)
 
     await one.sql("TRUNCATE t")
     await one.sql(insert)
     await eventually(lambda: other.sql("SELECT 1 FROM pg_stat_activity WHERE wait_event = 'PgSleep'"), "it is slow")
-    assert await one.server.lifecycle.stop("fast", timeout=4), "a slow subscriber holds up no stop"
+    assert await one.server.lifecycle.stop("fast", timeout=4), "a slow subscriber must not delay a stop"
 
 
-async def _alone(one: Member, two: Member) -> bool:
+async def _is_disconnected(one: Member, two: Member) -> bool:
     return two.name not in {s.application_name for s in await one.server.queries.replication()}

@@ -1,4 +1,4 @@
-"""The catalogue: the chain of manifests, forged and damaged ones, and what a folder does as a store."""
+"""Test the backup catalog: the manifest chain, forged and damaged manifests, and the local directory store."""
 
 from __future__ import annotations
 
@@ -33,8 +33,8 @@ from tests.unit.support.stored_backups import KEY, SYSTEM, add, files, ids, let_
 __all__ = ["store"]
 
 
-def test_a_catalogue_does_not_hold_what_every_backup_says_of_its_tables(store: LocalDirectory) -> None:
-    """Else a Job's memory would end with so many backups, and with it the deletions that make them fewer."""
+def test_catalog_does_not_keep_backup_details_in_memory(store: LocalDirectory) -> None:
+    """Otherwise a Job would run out of memory with many backups, and could no longer delete any."""
     tables = tuple(Section(kind="database", database=f"tenant_{n}", offset=n, size=n) for n in range(2000))
     for age in range(20):
         made = add(store, age, key=None)
@@ -54,7 +54,7 @@ def test_a_catalogue_does_not_hold_what_every_backup_says_of_its_tables(store: L
         manifest_reader.open_manifest(store, known.manifests[0], [])
 
 
-def test_what_is_written_is_read(store: LocalDirectory) -> None:
+def test_backup_round_trips_through_the_store(store: LocalDirectory) -> None:
     manifest = add(store, 1, text=b"-- text\n" * 500_000)
     again = catalog.find(store, "latest")
     assert again == manifest
@@ -74,8 +74,8 @@ def test_manifests_are_a_chain(store: LocalDirectory) -> None:
     assert [m.body.previous for m in (first, second, third)] == [None, first.sha256, second.sha256]
 
 
-def test_the_data_of_manifests_that_are_gone_is_no_leftover(store: LocalDirectory) -> None:
-    """Somebody, or a rule of the bucket, emptied a folder: the data is what is left of the backups."""
+def test_sweep_keeps_data_whose_manifest_is_missing(store: LocalDirectory) -> None:
+    """If a user or a lifecycle rule deleted the manifests, the data is all that remains of the backups."""
     made = add(store, 60)
     known = KnownManifest(id=made.body.id, sha256=made.sha256, sequence=made.body.sequence)
     store.delete(made.key)
@@ -89,7 +89,7 @@ def test_the_data_of_manifests_that_are_gone_is_no_leftover(store: LocalDirector
     assert catalog.sweep(store, integrity.make_loss_check(store, now)) == [made.body.object.path]
 
 
-def test_a_key_slot_that_was_damaged_in_the_store_makes_no_backup_a_forgery(store: LocalDirectory) -> None:
+def test_damaged_key_slot_does_not_mark_backup_as_forged(store: LocalDirectory) -> None:
     made = add(store, 1)
     new = Kek.of(b"n" * 32)
     let_open(store, made, KEY, new)
@@ -101,7 +101,7 @@ def test_a_key_slot_that_was_damaged_in_the_store_makes_no_backup_a_forgery(stor
     assert manifest_reader.open_manifest(store, made, [new, KEY]).body == made.body
 
 
-def test_another_attempt_does_not_clear_the_name_of_a_backup_that_cannot_be_read(
+def test_retry_does_not_treat_unreadable_backup_as_absent(
     store: LocalDirectory, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     made = add(store, 1)
@@ -124,14 +124,14 @@ def test_another_attempt_does_not_clear_the_name_of_a_backup_that_cannot_be_read
     "owner",
     [b"", b"no", b"[]", b'"s"', b'{"cluster":"x","system_identifier":"8"}', b'{"system_identifier":[' + b"[" * 9999],
 )
-def test_an_owner_s_mark_that_says_nothing_stops_everything(store: LocalDirectory, owner: bytes) -> None:
+def test_damaged_owner_file_stops_retention(store: LocalDirectory, owner: bytes) -> None:
     store.put(ownership.OWNER, owner)
     with pytest.raises(Corrupt, match="damaged"):
         expire.retain(store, [KEY], Retention(days=1), SYSTEM)
 
 
 def forge(store: LocalDirectory, key: str | None = None, **claims: Any) -> None:
-    """An old backup in the clear that somebody without a key made up: what it claims is in no object."""
+    """Store an old unencrypted manifest with false `claims`, as an attacker without the key could."""
     made = add(store, 400, key=None)
     store.delete(made.key)
     forged = write(replace(made.body, **claims), Details(sections=(), databases=(), role_passwords=True), None)
@@ -144,7 +144,7 @@ PHYSICAL = Physical(
 )  # fmt: skip
 
 
-def test_the_look_at_a_store_counts_what_the_key_does_not_open(store: LocalDirectory) -> None:
+def test_maintenance_counts_backups_that_need_other_keys(store: LocalDirectory) -> None:
     old = Kek.of(b"o" * 32)
     new = PrivateKey(b"p" * 32)
     _, slotted, *_ = (add(store, age, key=key) for age, key in ((4, old), (3, old), (2, KEY), (1, None)))
@@ -160,10 +160,10 @@ def test_the_look_at_a_store_counts_what_the_key_does_not_open(store: LocalDirec
 
 @pytest.mark.parametrize("physical", [None, PHYSICAL])
 @pytest.mark.parametrize("path", ["x", "wal/x", "wal/00000001/x", "manifests/x", "keys/x", "owner.json", "logical/x"])
-def test_a_forged_manifest_deletes_nothing_of_others(
+def test_forged_manifest_cannot_delete_other_objects(
     store: LocalDirectory, path: str, physical: Physical | None
 ) -> None:
-    """Who may only write to the store must not have the deleting identity do the rest."""
+    """An attacker with only write access must not be able to make retention delete objects."""
     add(store, 60)
     add(store, 1)
     store.put("wal/00000001/000000010000000000000001.zst.enc", b"w")
@@ -175,7 +175,7 @@ def test_a_forged_manifest_deletes_nothing_of_others(
     assert files(store) == before
 
 
-def test_a_forged_manifest_of_another_s_id_or_data_key_deletes_neither_data_nor_slots(store: LocalDirectory) -> None:
+def test_forged_manifest_reusing_id_or_data_key_deletes_no_data_or_slots(store: LocalDirectory) -> None:
     real = add(store, 2)
     newest = add(store, 1)
     let_open(store, real, KEY, Kek.of(b"n" * 32))
@@ -191,7 +191,7 @@ def test_a_forged_manifest_of_another_s_id_or_data_key_deletes_neither_data_nor_
     assert before <= files(store)
 
 
-def test_a_manifest_lies_where_its_number_and_id_say(store: LocalDirectory) -> None:
+def test_manifest_under_wrong_name_is_broken(store: LocalDirectory) -> None:
     real = add(store, 1)
     store.put(f"manifests/x/{real.key}", real.raw)
     (broken,) = catalog.read_catalog(store).broken
@@ -199,23 +199,21 @@ def test_a_manifest_lies_where_its_number_and_id_say(store: LocalDirectory) -> N
 
 
 @pytest.mark.parametrize("finished", ["", "yesterday", "2026-01-01T00:00:00"])
-def test_a_manifest_that_says_no_moment_is_damaged(store: LocalDirectory, finished: str) -> None:
+def test_manifest_without_valid_timestamp_is_damaged(store: LocalDirectory, finished: str) -> None:
     forge(store, finished=finished)
     assert len(catalog.read_catalog(store).broken) == 1
 
 
 @pytest.mark.parametrize("body", ["s", 7, ["a"], None, True])
-def test_a_manifest_of_something_else_is_damaged_although_its_digest_is_right(
-    store: LocalDirectory, body: object
-) -> None:
-    """The digest needs no key: whoever may write to the store can write such a thing."""
+def test_manifest_with_non_object_body_is_damaged_despite_valid_digest(store: LocalDirectory, body: object) -> None:
+    """The digest needs no key, so any client with write access can produce one."""
     digest = hashlib.sha256(canonical(body)).hexdigest()
     store.put("manifests/0000000009-k3vq7m2xw4.json", canonical({"body": body, "hmac": None, "sha256": digest}))
     (broken,) = catalog.read_catalog(store).broken
     assert "damaged" in str(broken.error)
 
 
-def test_a_damaged_manifest_freezes(store: LocalDirectory) -> None:
+def test_damaged_manifest_freezes_retention(store: LocalDirectory) -> None:
     old = add(store, 60)
     new = add(store, 1)
     path = Path(store.address) / new.key
@@ -227,7 +225,7 @@ def test_a_damaged_manifest_freezes(store: LocalDirectory) -> None:
     assert old.body.id in ids(store)
 
 
-def test_another_s_prefix_is_left_alone(store: LocalDirectory) -> None:
+def test_prefix_of_another_cluster_is_refused(store: LocalDirectory) -> None:
     add(store, 60)
     add(store, 1)
     with pytest.raises(Refused) as error:
@@ -239,7 +237,7 @@ def test_another_s_prefix_is_left_alone(store: LocalDirectory) -> None:
         ownership.claim(store, None, SYSTEM, "now")
 
 
-def test_an_upload_never_replaces(store: LocalDirectory) -> None:
+def test_upload_never_overwrites_an_object(store: LocalDirectory) -> None:
     manifest = add(store, 1)
     upload = store.upload(manifest.body.object.path, estimate=0)
     upload.write(b"other")
@@ -255,8 +253,8 @@ def test_keys_of_a_store_stay_inside_it(store: LocalDirectory) -> None:
             store.get(key)
 
 
-def test_colons_where_a_file_system_has_none(store: LocalDirectory, monkeypatch: pytest.MonkeyPatch) -> None:
-    """FAT and SMB: percent-encoded there, and read back under the real name."""
+def test_colons_are_encoded_if_file_system_forbids_them(store: LocalDirectory, monkeypatch: pytest.MonkeyPatch) -> None:
+    """On FAT and SMB, names are stored percent-encoded and listed in their original form."""
     import errno
 
     touch = Path.touch
@@ -267,15 +265,15 @@ def test_colons_where_a_file_system_has_none(store: LocalDirectory, monkeypatch:
         touch(self, *args, **more)
 
     monkeypatch.setattr(Path, "touch", fat)
-    there = LocalDirectory(LocalStore(path=store.address))
-    manifest = add(there, 1)
+    fat_store = LocalDirectory(LocalStore(path=store.address))
+    manifest = add(fat_store, 1)
     assert [p.name for p in (Path(store.address) / "logical").iterdir()] == [manifest.body.file.replace(":", "%3A")]
-    assert [e.key for e in there.list("logical")] == [manifest.body.object.path]
-    assert catalog.find(there, "latest") == manifest
+    assert [e.key for e in fat_store.list("logical")] == [manifest.body.object.path]
+    assert catalog.find(fat_store, "latest") == manifest
 
 
-def test_a_full_volume_is_told_by_what_makes_room(store: LocalDirectory, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Shorter rules do not: retention waits for a good backup, and there is no room for one."""
+def test_full_volume_error_explains_how_to_free_space(store: LocalDirectory, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Shorter retention does not help: it waits for a good backup, which no longer fits."""
     import errno
 
     def full(*_: Any, **__: Any) -> None:
@@ -288,11 +286,11 @@ def test_a_full_volume_is_told_by_what_makes_room(store: LocalDirectory, monkeyp
     assert refused.value.reason == Reason.STORE_FULL
 
 
-@pytest.mark.parametrize("which", [(), ("--quick",)])
-def test_backups_are_read_at_the_rate_that_was_asked_for(store: LocalDirectory, which: tuple[str, ...]) -> None:
+@pytest.mark.parametrize("options", [(), ("--quick",)])
+def test_verify_respects_max_rate(store: LocalDirectory, options: tuple[str, ...]) -> None:
     add(store, 1, text=b"-- text\n" * (4 << 17))
     command = [sys.executable, "-m", "matriarch.cli.main", "verify", "--store", store.address, "--max-rate", "1Mi"]
     environment = {**os.environ, "PYTHONPATH": "operator", "BACKUP_ENCRYPTION_KEY": KEY.secret.hex()}
     begun = time.monotonic()
-    subprocess.run([*command, *which], env=environment, capture_output=True, check=True)
+    subprocess.run([*command, *options], env=environment, capture_output=True, check=True)
     assert time.monotonic() - begun > 2, "4 MiB took less than two seconds"

@@ -1,4 +1,4 @@
-"""A backup in a directory, in the catalogue: whole or none, kept or gone, with everything that it has."""
+"""Test that the catalog checks, retains and deletes all objects of a directory-format backup together."""
 
 from __future__ import annotations
 
@@ -30,8 +30,8 @@ def store(tmp_path: Path) -> LocalDirectory:
     return found
 
 
-def spread(store: LocalDirectory, age_days: float) -> FullManifest:
-    """In the clear: three objects that a Job might have made so long ago."""
+def add_directory_backup(store: LocalDirectory, age_days: float) -> FullManifest:
+    """Store an unencrypted backup of three objects that is `age_days` old."""
     finished = datetime.now(UTC) - timedelta(days=age_days)
     name = BackupName(finished, names.new_id())
 
@@ -47,22 +47,22 @@ def spread(store: LocalDirectory, age_days: float) -> FullManifest:
         parts.add(Part(kind="after", database="a", object=after.finish()))
         first.end_section("roles")
         data = first.finish()
-    like = add(store, age_days, key=None)  # for all else that a manifest has
-    catalog.delete_backup(store, like)
-    body = replace(like.body, id=name.id, name=str(name), file=str(name), object=data, directory=parts.summary)
-    made = write(body, Details(sections=first.sections, databases=(), role_passwords=True, parts=parts.done), None)
-    store.put(made.key, made.raw)
-    return made
+    template = add(store, age_days, key=None)  # supplies the manifest's other fields
+    catalog.delete_backup(store, template)
+    body = replace(template.body, id=name.id, name=str(name), file=str(name), object=data, directory=parts.summary)
+    manifest = write(body, Details(sections=first.sections, databases=(), role_passwords=True, parts=parts.done), None)
+    store.put(manifest.key, manifest.raw)
+    return manifest
 
 
 def files(store: LocalDirectory) -> list[str]:
     return [e.key for e in store.list("logical")]
 
 
-def test_its_sizes_are_those_of_all_objects(store: LocalDirectory) -> None:
-    made = spread(store, 1)
+def test_sizes_include_all_objects(store: LocalDirectory) -> None:
+    manifest = add_directory_backup(store, 1)
     (found,) = catalog.read_catalog(store).manifests
-    assert found == made.light
+    assert found == manifest.light
     assert catalog.is_complete(store, found)
     assert found.body.stored_size == sum(e.size for e in store.list("logical"))
     assert found.body.size == 2
@@ -70,27 +70,27 @@ def test_its_sizes_are_those_of_all_objects(store: LocalDirectory) -> None:
 
 
 @pytest.mark.parametrize("number", range(3))
-def test_it_is_incomplete_without_any_of_them(store: LocalDirectory, number: int) -> None:
-    made = spread(store, 1)
+def test_backup_is_incomplete_if_any_object_is_missing(store: LocalDirectory, number: int) -> None:
+    manifest = add_directory_backup(store, 1)
     store.delete(files(store)[number])
-    assert not catalog.is_complete(store, made)
+    assert not catalog.is_complete(store, manifest)
 
 
-def test_retention_takes_all_of_it_and_counts_it_as_good(store: LocalDirectory) -> None:
-    old = spread(store, 60)
-    new = spread(store, 1)
+def test_retention_counts_and_deletes_directory_backups(store: LocalDirectory) -> None:
+    old = add_directory_backup(store, 60)
+    new = add_directory_backup(store, 1)
     done = expire.retain(store, [], Retention(days=1), SYSTEM)
     assert (done.deleted, done.kept) == ((old.body.id,), 1)
     assert {key.split("/")[1] for key in files(store)} == {new.body.name}
 
 
-def test_what_a_killed_one_left_is_swept_and_a_whole_one_is_not(store: LocalDirectory) -> None:
-    whole = spread(store, 1)
-    half = spread(store, 1)
-    store.delete(half.key)
-    upload = store.upload(f"logical/{half.body.name}/000009.copy.gz", estimate=0)  # and one on its way
+def test_sweep_removes_only_leftovers_of_killed_backup(store: LocalDirectory) -> None:
+    complete = add_directory_backup(store, 1)
+    partial = add_directory_backup(store, 1)
+    store.delete(partial.key)
+    upload = store.upload(f"logical/{partial.body.name}/000009.copy.gz", estimate=0)  # an unfinished upload
     upload.write(b"x")
-    store.put(catalog.marker_key(half.body.id), b"{}")
+    store.put(catalog.marker_key(partial.body.id), b"{}")
     assert catalog.sweep(store) == []
     hour_ago = time.time() - 3600
     for path in Path(store.address).rglob("*"):
@@ -98,7 +98,7 @@ def test_what_a_killed_one_left_is_swept_and_a_whole_one_is_not(store: LocalDire
             os.utime(path, (hour_ago, hour_ago))
     gone = catalog.sweep(store)
     assert len(gone) == 4
-    assert {key.split("/")[1] for key in files(store)} == {whole.body.name}
+    assert {key.split("/")[1] for key in files(store)} == {complete.body.name}
     assert list(store.unfinished()) == []
     upload.abort()
 
@@ -115,10 +115,10 @@ def test_a_marker_that_was_being_written_when_its_backup_was_killed_is_swept(sto
     marker.abort()
 
 
-def test_an_attempt_that_failed_takes_its_own_away_and_nothing_that_counts(store: LocalDirectory) -> None:
-    whole = spread(store, 1)
-    half = spread(store, 1)
-    store.delete(half.key)
-    for made in (whole, half):
-        discard(store, made.body.id, f"logical/{made.body.name}")
-    assert {key.split("/")[1] for key in files(store)} == {whole.body.name}
+def test_discard_removes_failed_attempt_but_keeps_complete_backup(store: LocalDirectory) -> None:
+    complete = add_directory_backup(store, 1)
+    partial = add_directory_backup(store, 1)
+    store.delete(partial.key)
+    for manifest in (complete, partial):
+        discard(store, manifest.body.id, f"logical/{manifest.body.name}")
+    assert {key.split("/")[1] for key in files(store)} == {complete.body.name}

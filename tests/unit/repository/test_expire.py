@@ -1,4 +1,4 @@
-"""Retention carried out in a store: what goes is announced first, and what proves nothing pushes no good one out."""
+"""Test retention in a store: deletions are announced first, and unverifiable backups never displace good ones."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ from tests.unit.support.stored_backups import KEY, SYSTEM, add, files, ids, let_
 __all__ = ["store"]
 
 
-def test_retention_keeps_what_the_rules_say_and_deletes_the_rest_whole(store: LocalDirectory) -> None:
+def test_retention_deletes_expired_backups_completely(store: LocalDirectory) -> None:
     old = add(store, 60)
     middle = add(store, 20)
     new = add(store, 1)
@@ -42,7 +42,7 @@ def test_retention_keeps_what_the_rules_say_and_deletes_the_rest_whole(store: Lo
     assert expire.retain(store, [KEY], Retention(days=2), SYSTEM).deleted == ()
 
 
-def test_retention_freezes_by_a_clock_that_is_far_ahead_of_the_operator_s(store: LocalDirectory) -> None:
+def test_retention_freezes_if_clock_is_far_ahead_of_operator(store: LocalDirectory) -> None:
     add(store, 60), add(store, 0)
     done = expire.retain(store, [KEY], Retention(count=1, asked="2020-01-01T00:00:00Z"), SYSTEM)
     assert done.deleted == ()
@@ -50,12 +50,12 @@ def test_retention_freezes_by_a_clock_that_is_far_ahead_of_the_operator_s(store:
 
 
 def announced_ago(store: LocalDirectory, hours: float) -> None:
-    """As if all that is announced had been so long ago."""
+    """Backdate all deletion marks by `hours`."""
     for path in (Path(store.address) / expire.MARKS).rglob("*.json"):
         os.utime(path, (time := path.stat().st_mtime - hours * 3600, time))
 
 
-def test_what_goes_is_announced_first_and_stays_whole_while_it_waits(store: LocalDirectory) -> None:
+def test_expired_backup_is_announced_and_kept_during_grace_period(store: LocalDirectory) -> None:
     old = add(store, 60)
     _ = add(store, 1)
     rules = Retention(days=1, grace_hours=24)
@@ -71,7 +71,7 @@ def test_what_goes_is_announced_first_and_stays_whole_while_it_waits(store: Loca
     assert not [f for f in files(store) if f.startswith(expire.MARKS)]
 
 
-def test_a_rule_or_a_pin_that_keeps_it_again_takes_the_announcement_back(store: LocalDirectory) -> None:
+def test_announcement_is_withdrawn_if_backup_is_retained_again(store: LocalDirectory) -> None:
     old = add(store, 60)
     _ = add(store, 1)
     rules = Retention(days=1, grace_hours=24)
@@ -79,13 +79,13 @@ def test_a_rule_or_a_pin_that_keeps_it_again_takes_the_announcement_back(store: 
         expire.retain(store, [KEY], rules, SYSTEM)
         announced_ago(store, 99)
         assert expire.retain(store, [KEY], kept, SYSTEM).deleted == ()
-        assert expire.retain(store, [KEY], rules, SYSTEM).deleted == ()  # it waits from the beginning
+        assert expire.retain(store, [KEY], rules, SYSTEM).deleted == ()  # the grace period restarts
         announced_ago(store, 12)
         assert expire.retain(store, [KEY], rules, SYSTEM).deleted == ()
         store.delete(f"{expire.MARKS}/-/{old.body.id}.json")
 
 
-def test_a_pin_by_the_record_s_name_holds(store: LocalDirectory) -> None:
+def test_backup_can_be_pinned_by_resource_name(store: LocalDirectory) -> None:
     pinned = add(store, 60, resource="nightly-1")
     old = add(store, 50, resource="nightly-2")
     _ = add(store, 1)
@@ -93,7 +93,7 @@ def test_a_pin_by_the_record_s_name_holds(store: LocalDirectory) -> None:
     assert pinned.body.id in ids(store)
 
 
-def test_each_schedule_announces_its_own(store: LocalDirectory) -> None:
+def test_schedules_announce_deletions_independently(store: LocalDirectory) -> None:
     nightly, weekly = (add(store, 60, schedule=name) for name in ("nightly", "weekly"))
     for name in ("nightly", "weekly"):
         add(store, 1, schedule=name)
@@ -105,7 +105,7 @@ def test_each_schedule_announces_its_own(store: LocalDirectory) -> None:
     assert deleted == [(nightly.body.id,), (weekly.body.id,)]
 
 
-def test_nothing_goes_while_another_cluster_keeps_its_backups_here(store: LocalDirectory) -> None:
+def test_nothing_is_deleted_while_another_cluster_shares_the_store(store: LocalDirectory) -> None:
     """A replica cluster may have its source's name, namespace and store, and has its system identifier."""
     old = add(store, 60, key=None)
     _ = add(store, 1, key=None)
@@ -126,7 +126,7 @@ def test_nothing_goes_while_another_cluster_keeps_its_backups_here(store: LocalD
     assert job("uid-b", task="retain", retain=Retention(days=1)).deleted == (old.body.id,)
 
 
-def test_a_dry_run_deletes_nothing_and_says_what_would_go(store: LocalDirectory) -> None:
+def test_dry_run_only_lists_expired_backups(store: LocalDirectory) -> None:
     old = add(store, 60)
     _ = add(store, 1)
     before = files(store)
@@ -135,14 +135,14 @@ def test_a_dry_run_deletes_nothing_and_says_what_would_go(store: LocalDirectory)
     assert files(store) == before
 
 
-@pytest.mark.parametrize("harm", ["cut", "gone", "forged"])
-def test_a_damaged_newest_backup_does_not_push_out_the_last_good_one(store: LocalDirectory, harm: str) -> None:
+@pytest.mark.parametrize("damage", ["cut", "gone", "forged"])
+def test_a_damaged_newest_backup_does_not_push_out_the_last_good_one(store: LocalDirectory, damage: str) -> None:
     good = add(store, 60)
     bad = add(store, 40)
     path = Path(store.address) / bad.body.object.path
-    if harm == "cut":
+    if damage == "cut":
         path.write_bytes(path.read_bytes()[:-1])
-    elif harm == "gone":
+    elif damage == "gone":
         path.unlink()
     else:
         forged = write(
@@ -155,47 +155,47 @@ def test_a_damaged_newest_backup_does_not_push_out_the_last_good_one(store: Loca
 
 
 @pytest.mark.parametrize("reason", [Reason.CREDENTIALS_REFUSED, Reason.STORE_REFUSED])
-def test_a_store_that_refuses_one_request_does_not_have_the_newest_backup_deleted(
+def test_refused_request_never_causes_deletion_of_newest_backup(
     store: LocalDirectory, monkeypatch: pytest.MonkeyPatch, reason: Reason
 ) -> None:
-    """Whichever request it is: what can't be read is not known to be bad."""
+    """A backup that cannot be read must not be assumed bad, whichever request fails."""
     older = add(store, 60)
     newest = add(store, 1)
     original = store.get
-    asked = [0]
+    requests = [0]
 
     def get(key: str) -> bytes | None:
-        asked[0] += 1
-        if asked[0] == at:
+        requests[0] += 1
+        if requests[0] == at:
             raise Refused("The credentials may not do this.", reason=reason)
         return original(key)
 
     monkeypatch.setattr(store, "get", get)
     for at in range(1, 20):
-        asked[0] = 0
+        requests[0] = 0
         with suppress(Refused):
             expire.retain(store, [KEY], Retention(count=1, dry_run=False), SYSTEM)
-        asked[0] = 99
+        requests[0] = 99
         assert newest.body.id in ids(store), f"request {at}"
     assert older.body.id not in ids(store)
 
 
-def test_only_the_schedule_s_own_are_counted(store: LocalDirectory) -> None:
+def test_only_backups_of_the_schedule_are_counted(store: LocalDirectory) -> None:
     nightly = [add(store, age, schedule="nightly") for age in (3, 2, 1)]
-    hand = add(store, 400)
+    manual = add(store, 400)
     done = expire.retain(store, [KEY], Retention(count=2, schedule="nightly"), SYSTEM)
     assert done.deleted == (nightly[0].body.id,)
-    assert hand.body.id in ids(store)
+    assert manual.body.id in ids(store)
 
 
-def test_pinned_and_proven_stay(store: LocalDirectory) -> None:
-    pinned, proven, plain, _ = (add(store, age) for age in (90, 80, 70, 1))
-    rules = Retention(days=1, pinned=(pinned.body.id,), verified=(proven.body.id,))
+def test_pinned_and_verified_backups_are_kept(store: LocalDirectory) -> None:
+    pinned, verified, plain, _ = (add(store, age) for age in (90, 80, 70, 1))
+    rules = Retention(days=1, pinned=(pinned.body.id,), verified=(verified.body.id,))
     assert expire.retain(store, [KEY], rules, SYSTEM).deleted == (plain.body.id,)
 
 
 @pytest.mark.parametrize("more", [{"key": None}, {"key": Kek.of(b"x" * 32)}, {"tables": 0}])
-def test_newer_backups_that_prove_nothing_push_no_good_one_out(store: LocalDirectory, more: dict[str, Any]) -> None:
+def test_unverifiable_or_empty_backups_do_not_displace_good_ones(store: LocalDirectory, more: dict[str, Any]) -> None:
     real = [add(store, age, tables=40) for age in (9, 8, 7)]
     newer = [add(store, age, **more) for age in (3, 2, 1)]
     catalog.delete_backup(store, newer[1])
@@ -203,14 +203,14 @@ def test_newer_backups_that_prove_nothing_push_no_good_one_out(store: LocalDirec
     assert expire.retain(store, [KEY], Retention(count=2), SYSTEM).deleted == (real[0].body.id,)
 
 
-def test_with_a_key_that_only_writes_its_own_are_counted(store: LocalDirectory) -> None:
+def test_write_only_key_counts_its_own_backups(store: LocalDirectory) -> None:
     pair = PrivateKey(b"p" * 32)
     old, _, _ = (add(store, age, key=pair.public) for age in (3, 2, 1))
     add(store, 0, key=None)
     assert expire.retain(store, [pair.public], Retention(count=2), SYSTEM).deleted == (old.body.id,)
 
 
-def test_one_that_no_key_opens_is_not_the_last_good_one(store: LocalDirectory) -> None:
+def test_unauthenticated_backup_does_not_count_as_last_good_one(store: LocalDirectory) -> None:
     real = add(store, 2)
     _ = add(store, 1, key=None)
     with pytest.raises(Refused) as error:
@@ -218,14 +218,14 @@ def test_one_that_no_key_opens_is_not_the_last_good_one(store: LocalDirectory) -
     assert error.value.reason == "LastGoodBackup"
 
 
-def test_so_many_at_once_and_no_more(store: LocalDirectory, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_deletions_per_run_are_limited(store: LocalDirectory, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(expire, "MAX_DELETIONS", 2)
     made = [add(store, age) for age in (90, 80, 70, 60, 1)]
     assert expire.retain(store, [KEY], Retention(days=1), SYSTEM).deleted == tuple(m.body.id for m in made[:2])
     assert expire.retain(store, [KEY], Retention(days=1), SYSTEM).deleted == tuple(m.body.id for m in made[2:4])
 
 
-def test_the_last_good_one_is_not_deleted_unasked(store: LocalDirectory) -> None:
+def test_deleting_last_good_backup_needs_explicit_permission(store: LocalDirectory) -> None:
     one = add(store, 2)
     two = add(store, 1)
     path = Path(store.address) / one.body.object.path
@@ -238,14 +238,14 @@ def test_the_last_good_one_is_not_deleted_unasked(store: LocalDirectory) -> None
     assert expire.delete(store, ["latest"], [KEY], allow_last_good=True) == (two.body.id,)
 
 
-def test_a_backup_of_an_older_key_is_no_reason_to_delete_it(store: LocalDirectory) -> None:
+def test_only_backup_is_kept_even_if_it_uses_an_older_key(store: LocalDirectory) -> None:
     old = add(store, 60, key=Kek.of(b"o" * 32))
     assert expire.retain(store, [KEY], Retention(days=1), SYSTEM).deleted == ()
     assert ids(store) == [old.body.id]
 
 
-def test_a_deletion_that_died_is_taken_back_once_the_backup_is_kept(store: LocalDirectory) -> None:
-    """With its tombstone the backup's loss would pass for a deletion, and nothing could build on it."""
+def test_interrupted_deletion_is_undone_if_backup_is_retained(store: LocalDirectory) -> None:
+    """A stale tombstone would make a loss look like a deletion, and would block incremental backups."""
     pinned = add(store, 60)
     begun = add(store, 2)
     _ = add(store, 1)
@@ -254,4 +254,6 @@ def test_a_deletion_that_died_is_taken_back_once_the_backup_is_kept(store: Local
     yesterday = time.time() - 86400
     os.utime(Path(store.address, catalog.tombstone_key(pinned)), (yesterday, yesterday))
     assert expire.retain(store, [KEY], Retention(count=2, pinned=(pinned.body.id,)), SYSTEM).deleted == ()
-    assert [e.key for e in store.list("tombstones")] == [catalog.tombstone_key(begun)], "somebody is at that one"
+    assert [e.key for e in store.list("tombstones")] == [catalog.tombstone_key(begun)], (
+        "a recent deletion may still be running"
+    )

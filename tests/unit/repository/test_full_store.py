@@ -1,4 +1,4 @@
-"""A `local` store on a real volume without one free block: deleting a backup is what makes room, so it needs none."""
+"""Test a `local` store on a completely full volume. Deleting a backup frees space, so it must not need any."""
 
 from __future__ import annotations
 
@@ -22,16 +22,16 @@ from tests.unit.support.stored_backups import KEY, add, ids
 @pytest.fixture(params=["ext4", "xfs"])
 def volume(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Path]:
     image = tmp_path / "image"
-    place = tmp_path / "volume"
-    place.mkdir()
+    mount_point = tmp_path / "volume"
+    mount_point.mkdir()
     image.touch()
     os.truncate(image, 300 << 20)
-    if not (succeeds(f"mkfs.{request.param}", "-q", image) and succeeds("mount", "-o", "loop", image, place)):
+    if not (succeeds(f"mkfs.{request.param}", "-q", image) and succeeds("mount", "-o", "loop", image, mount_point)):
         pytest.skip("a volume of its own needs root, a loop device and mkfs")
     try:
-        yield place
+        yield mount_point
     finally:
-        run("umount", place)
+        run("umount", mount_point)
         image.unlink()
 
 
@@ -58,19 +58,19 @@ def test_a_backup_is_deleted_from_a_volume_without_a_free_block(volume: Path) ->
     assert store.size(old.body.object.path) is None
 
 
-def test_such_a_deletion_is_seen_as_under_way_and_can_be_taken_back(volume: Path) -> None:
-    """An old tombstone counts as left over, and retention would take it from under the one who deletes."""
+def test_deletion_on_full_volume_has_fresh_tombstone_and_can_be_undone(volume: Path) -> None:
+    """Retention treats an old tombstone as stale, and would remove it while the deletion is still running."""
     store = LocalDirectory(LocalStore(path=str(volume), prefix="store"))
-    made = add(store, 1)
-    os.utime(Path(store.address) / made.key, (0, 0))
+    manifest = add(store, 1)
+    os.utime(Path(store.address) / manifest.key, (0, 0))
     fill_up(store, volume)
 
-    def look() -> None:
+    def refuse_deletion() -> None:
         (tombstone,) = store.list("tombstones")
         assert store.now() - tombstone.modified < timedelta(minutes=1)
         raise Refused("an increment builds on it", reason=Reason.NEEDED_BY_INCREMENT)
 
     with pytest.raises(Refused):
-        catalog.delete_backup(store, made, look)
-    assert store.get(made.key) == made.raw
+        catalog.delete_backup(store, manifest, refuse_deletion)
+    assert store.get(manifest.key) == manifest.raw
     assert not list(store.list("tombstones"))

@@ -1,4 +1,4 @@
-"""pg_amcheck has nothing to say of what is well, however long that takes."""
+"""Test how pg_amcheck is run. It prints nothing for healthy data, however long the check takes."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from matriarch.common.cancellation import StopFlag
 from matriarch.common.errors import Unavailable
 
 
-async def test_silence_is_no_fault(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_silent_check_is_not_treated_as_stalled(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     tool = tmp_path / "pg_amcheck"
     tool.write_text("#!/bin/sh\nsleep 1\n")
     tool.chmod(0o755)
@@ -22,7 +22,7 @@ async def test_silence_is_no_fault(tmp_path: Path, monkeypatch: pytest.MonkeyPat
     await amcheck([], os.environ, "app", StopFlag())
 
 
-async def test_a_killed_check_is_no_fault_of_the_data(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_killed_check_is_not_reported_as_corruption(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     tool = tmp_path / "pg_amcheck"
     tool.write_text("#!/bin/sh\nkill -9 $$\n")
     tool.chmod(0o755)

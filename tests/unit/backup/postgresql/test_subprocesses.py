@@ -1,4 +1,4 @@
-"""A reader of pg_dump lets more come before it reads, and never for long."""
+"""Test that the reader of pg_dump's pipe waits briefly for more data before each read."""
 
 from __future__ import annotations
 
@@ -20,36 +20,38 @@ def pipe() -> Iterator[tuple[int, int]]:
 
 
 @pytest.fixture
-def naps(monkeypatch: pytest.MonkeyPatch) -> Iterator[list[Callable[[], object]]]:
-    """What happens in each nap; what is left over at the end was not needed."""
+def sleeps(monkeypatch: pytest.MonkeyPatch) -> Iterator[list[Callable[[], object]]]:
+    """Yield a list of actions, one for each expected sleep. All must have run when the test ends."""
     planned: list[Callable[[], object]] = []
     monkeypatch.setattr("matriarch.backup.postgresql.subprocesses.time.sleep", lambda _: planned.pop(0)())
     yield planned
     assert planned == []
 
 
-def test_until_there_is_enough(pipe: tuple[int, int], naps: list[Callable[[], object]]) -> None:
-    reads, writes = pipe
-    fcntl.fcntl(writes, fcntl.F_SETPIPE_SZ, 1 << 20)
-    os.write(writes, b"x" * 1000)
-    naps += [lambda: os.write(writes, b"x" * 1000), lambda: os.write(writes, b"x" * subprocesses._GATHER)]
-    subprocesses._gather(reads)
+def test_reader_waits_until_enough_data_is_buffered(pipe: tuple[int, int], sleeps: list[Callable[[], object]]) -> None:
+    read_end, write_end = pipe
+    fcntl.fcntl(write_end, fcntl.F_SETPIPE_SZ, 1 << 20)
+    os.write(write_end, b"x" * 1000)
+    sleeps += [lambda: os.write(write_end, b"x" * 1000), lambda: os.write(write_end, b"x" * subprocesses._GATHER)]
+    subprocesses._gather(read_end)
 
 
-def test_no_longer_than_more_comes(pipe: tuple[int, int], naps: list[Callable[[], object]]) -> None:
-    """A pipe of 64 KiB is never fuller than that: the limit of a user's pipes."""
-    reads, writes = pipe
-    os.write(writes, b"x" * (64 << 10))
-    naps.append(lambda: None)
-    subprocesses._gather(reads)
+def test_reader_stops_waiting_when_no_more_data_arrives(
+    pipe: tuple[int, int], sleeps: list[Callable[[], object]]
+) -> None:
+    """The per-user pipe limit can cap a pipe at 64 KiB."""
+    read_end, write_end = pipe
+    os.write(write_end, b"x" * (64 << 10))
+    sleeps.append(lambda: None)
+    subprocesses._gather(read_end)
 
 
-def test_not_at_the_end(pipe: tuple[int, int], naps: list[Callable[[], object]]) -> None:
+def test_reader_does_not_wait_on_empty_pipe(pipe: tuple[int, int], sleeps: list[Callable[[], object]]) -> None:
     subprocesses._gather(pipe[0])
 
 
-def test_a_writer_of_drops_does_not_hold_it_up(pipe: tuple[int, int], naps: list[Callable[[], object]]) -> None:
-    reads, writes = pipe
-    os.write(writes, b"x")
-    naps += subprocesses._NAPS * [lambda: os.write(writes, b"x")]
-    subprocesses._gather(reads)
+def test_wait_for_slow_writer_is_bounded(pipe: tuple[int, int], sleeps: list[Callable[[], object]]) -> None:
+    read_end, write_end = pipe
+    os.write(write_end, b"x")
+    sleeps += subprocesses._NAPS * [lambda: os.write(write_end, b"x")]
+    subprocesses._gather(read_end)

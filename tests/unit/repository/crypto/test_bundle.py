@@ -41,20 +41,29 @@ def environment(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.delenv("BACKUP_ENCRYPTION_KEY", raising=False)
 
 
-def made(tmp_path: Path, key: str, *more: str) -> Path:
+def make_bundle(tmp_path: Path, key: str, *more: str) -> Path:
     (tmp_path / "key").write_text(key)
     out = tmp_path / f"bundle{len(list(tmp_path.iterdir()))}"
-    words = ["keys", "bundle", str(out), "--store", str(tmp_path / "store"), "--key-file", str(tmp_path / "key"), *more]
-    done = CliRunner().invoke(app, words)
+    arguments = [
+        "keys",
+        "bundle",
+        str(out),
+        "--store",
+        str(tmp_path / "store"),
+        "--key-file",
+        str(tmp_path / "key"),
+        *more,
+    ]
+    done = CliRunner().invoke(app, arguments)
     assert done.exit_code == 0, done.output
     assert out.stat().st_mode & 0o777 == 0o600
     return out
 
 
-def alone(*words: object, phrase: str = PHRASE) -> subprocess.CompletedProcess[str]:
+def run_standalone(*arguments: object, phrase: str = PHRASE) -> subprocess.CompletedProcess[str]:
     environment = {**os.environ, "MATRIARCH_PASSPHRASE": phrase}
     return subprocess.run(
-        [sys.executable, "-I", *map(str, words)], capture_output=True, text=True, check=False, env=environment
+        [sys.executable, "-I", *map(str, arguments)], capture_output=True, text=True, check=False, env=environment
     )
 
 
@@ -68,65 +77,65 @@ def test_a_bundle_and_the_store_are_enough(
     (tmp_path / "offline").write_text(OFFLINE.text)
     (tmp_path / "offline.pub").write_text(OFFLINE.public.text)
     text = key.text if isinstance(key, PrivateKey) else key.secret.hex()
-    file = made(tmp_path, text, *(["--for", str(tmp_path / "offline.pub")] if sealed == "public key" else []))
+    file = make_bundle(tmp_path, text, *(["--for", str(tmp_path / "offline.pub")] if sealed == "public key" else []))
     for secret in (text, key.secret.hex(), PHRASE):
         assert secret not in file.read_text()
-    held = json.loads(file.read_text())
-    assert [m["sha256"] for m in held["newest"]] == [m.sha256 for m in catalog.read_catalog(store).manifests]
-    # As its instructions say: the reader comes out of the bundle itself.
-    (tmp_path / "reader.py").write_text(held["decryptor"])
+    content = json.loads(file.read_text())
+    assert [m["sha256"] for m in content["newest"]] == [m.sha256 for m in catalog.read_catalog(store).manifests]
+    # Follow the bundle's instructions: extract the reader from the bundle itself.
+    (tmp_path / "reader.py").write_text(content["decryptor"])
     private = ["--private", tmp_path / "offline"] if sealed == "public key" else []
-    done = alone(tmp_path / "reader.py", "backup", file, tmp_path / "store", tmp_path / "sql", *private)
+    done = run_standalone(tmp_path / "reader.py", "backup", file, tmp_path / "store", tmp_path / "sql", *private)
     assert done.returncode == 0, done.stderr
     assert (tmp_path / "sql" / "backup.sql").read_bytes() == b"SELECT 'newest';\n"
 
 
-def test_the_wrong_passphrase_and_a_damaged_bundle(tmp_path: Path, store: LocalDirectory) -> None:
-    file = made(tmp_path, KEY.secret.hex())
-    refused = alone(SCRIPT, "list", file, tmp_path / "store", phrase="wrong" * 3)
+def test_wrong_passphrase_and_damaged_bundle_are_refused(tmp_path: Path, store: LocalDirectory) -> None:
+    file = make_bundle(tmp_path, KEY.secret.hex())
+    refused = run_standalone(SCRIPT, "list", file, tmp_path / "store", phrase="wrong" * 3)
     assert (refused.returncode, "wrong passphrase" in refused.stderr) == (1, True)
-    held = json.loads(file.read_text())
-    for where, value in (
+    content = json.loads(file.read_text())
+    for field, value in (
         ("id", "00" * 8),
         ("sealed", {}),
         ("alg", "X25519"),
-        ("sealed", {**held["key"]["sealed"], "n": 1 << 30}),
+        ("sealed", {**content["key"]["sealed"], "n": 1 << 30}),
     ):
-        file.write_text(json.dumps({**held, "key": {**held["key"], where: value}}))
-        assert alone(SCRIPT, "verify", file, tmp_path / "store").returncode == 1, where
+        file.write_text(json.dumps({**content, "key": {**content["key"], field: value}}))
+        assert run_standalone(SCRIPT, "verify", file, tmp_path / "store").returncode == 1, field
     with pytest.raises(Refused, match="shorter"):
         bundle.with_passphrase(KEY.id, KEY.secret, "short")
 
 
-def test_a_store_that_was_set_back_shows(tmp_path: Path, store: LocalDirectory) -> None:
-    file = made(tmp_path, KEY.secret.hex())
+def test_store_rollback_is_detected(tmp_path: Path, store: LocalDirectory) -> None:
+    file = make_bundle(tmp_path, KEY.secret.hex())
     newest, older = catalog.read_catalog(store).manifests
     (tmp_path / "store" / newest.key).unlink()
-    note = alone(SCRIPT, "list", file, tmp_path / "store")
+    note = run_standalone(SCRIPT, "list", file, tmp_path / "store")
     assert note.returncode == 0
     assert f"{newest.key} is in the bundle but not in the store" in note.stderr
-    # Another backup in its place, made by a holder of the key: the bundle knows better.
+    # The bundle's digest exposes a replacement backup, even one made with the right key.
     again = add(store, 0, sequence=newest.body.sequence, id=newest.body.id, name=newest.body.name)
     assert again.key == newest.key
-    refused = alone(SCRIPT, "list", file, tmp_path / "store")
+    refused = run_standalone(SCRIPT, "list", file, tmp_path / "store")
     assert (refused.returncode, "does not match the digest" in refused.stderr) == (1, True)
     assert older.key not in refused.stderr
 
 
 def test_a_public_key_makes_a_bundle_without_a_key(tmp_path: Path, store: LocalDirectory) -> None:
-    file = made(tmp_path, OFFLINE.public.text)
+    file = make_bundle(tmp_path, OFFLINE.public.text)
     assert json.loads(file.read_text())["key"] == {"id": OFFLINE.id, "alg": "X25519", "sealed": None}
-    assert alone(SCRIPT, "verify", file, tmp_path / "store").returncode == 1
+    assert run_standalone(SCRIPT, "verify", file, tmp_path / "store").returncode == 1
 
 
-def test_a_pair_is_made_once_and_never_written_over(tmp_path: Path) -> None:
-    words = ["keys", "make", "--private", str(tmp_path / "a"), "--public", str(tmp_path / "b")]
-    assert CliRunner().invoke(app, words).exit_code == 0
+def test_key_pair_is_never_overwritten(tmp_path: Path) -> None:
+    arguments = ["keys", "make", "--private", str(tmp_path / "a"), "--public", str(tmp_path / "b")]
+    assert CliRunner().invoke(app, arguments).exit_code == 0
     private = Kek.read(tmp_path / "a")
     public = Kek.read(tmp_path / "b")
     assert isinstance(private, PrivateKey)
     assert private.public == public
     assert (tmp_path / "a").stat().st_mode & 0o777 == 0o600
     before = (tmp_path / "a").read_bytes()
-    assert CliRunner().invoke(app, words).exit_code != 0
+    assert CliRunner().invoke(app, arguments).exit_code != 0
     assert (tmp_path / "a").read_bytes() == before

@@ -1,4 +1,4 @@
-"""The object format: what is sealed comes out, and nothing that was altered, cut, moved or mixed ever does."""
+"""Test that sealed objects round-trip, and that altered, truncated, moved or mixed ones are rejected."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from matriarch.repository.crypto import format as codec
 from matriarch.repository.crypto.format import Header, Opener, Sealer, canonical
 from matriarch.repository.crypto.keys import Dek, Kek
 
-LOG2 = 10  # the smallest chunks, so that few bytes make many
+LOG2 = 10  # the smallest chunk size, so that short inputs span many chunks
 SIZE = 1 << LOG2
 KEK = Kek.of(bytes(32))
 DEK = Dek(bytes(range(32)), "00112233445566778899aabbccddeeff")
@@ -59,8 +59,8 @@ BODY = len(WHOLE) - 4 * 16 - 3500  # where the chunks begin
 
 
 @given(st.integers(0, len(WHOLE) - 1), st.integers(0, 7))
-def test_no_bit_can_be_changed(position: int, bit: int) -> None:
-    """The slots are the one part outside: they only say how to find the key, and the manifest has its own."""
+def test_flipped_bit_is_detected(position: int, bit: int) -> None:
+    """The key slots are the exception. They only locate the key, and the manifest has its own copy."""
     altered = bytearray(WHOLE)
     altered[position] ^= 1 << bit
     header = int.from_bytes(WHOLE[16:20], "big")
@@ -72,13 +72,13 @@ def test_no_bit_can_be_changed(position: int, bit: int) -> None:
 
 
 @given(st.integers(0, len(WHOLE) - 1))
-def test_no_end_can_be_cut_off(length: int) -> None:
+def test_truncation_is_detected(length: int) -> None:
     with pytest.raises(Corrupt):
         opened([WHOLE[:length]])
 
 
 @given(st.binary(min_size=1, max_size=2 * SIZE))
-def test_nothing_can_be_added(more: bytes) -> None:
+def test_appended_data_is_detected(more: bytes) -> None:
     with pytest.raises(Corrupt):
         opened([WHOLE + more])
 
@@ -89,7 +89,7 @@ def chunks() -> list[bytes]:
 
 
 @given(st.lists(st.integers(0, 3), max_size=6))
-def test_chunks_stay_in_their_places(order: list[int]) -> None:
+def test_reordered_chunks_are_detected(order: list[int]) -> None:
     if order == [0, 1, 2, 3]:
         return
     with pytest.raises(Corrupt):
@@ -103,13 +103,13 @@ def test_a_chunk_of_another_object_of_the_same_backup_is_refused() -> None:
         opened([mixed])
 
 
-def test_another_object_in_its_place_is_named() -> None:
+def test_error_names_the_swapped_object() -> None:
     other = sealed(b"x", context={**CONTEXT, "path": "logical/y", "backup": "other"})
     with pytest.raises(Corrupt, match="is for logical/y of backup other"):
         opened([other])
 
 
-def test_another_key_is_told_from_damage_before_anything_is_decrypted() -> None:
+def test_wrong_key_is_distinguished_from_damage_before_decryption() -> None:
     with pytest.raises(Refused, match="does not match its header") as error:
         opened([WHOLE], Opener(Dek(bytes(32), DEK.id)))
     assert error.value.reason == "WrongKey"
@@ -125,7 +125,7 @@ def test_another_key_is_told_from_damage_before_anything_is_decrypted() -> None:
         pytest.param(20, 40, r"2\^40", id="chunk size"),
     ],
 )
-def test_what_is_unknown_is_refused_not_guessed(offset: int, value: int, match: str) -> None:
+def test_unknown_header_value_is_refused(offset: int, value: int, match: str) -> None:
     altered = bytearray(WHOLE)
     altered[offset] = value
     with pytest.raises(Refused, match=match) as error:
@@ -134,7 +134,7 @@ def test_what_is_unknown_is_refused_not_guessed(offset: int, value: int, match: 
 
 
 @pytest.mark.parametrize("junk", [b"", b"-- plain SQL, and as long as a header", b"\x1f\x8b" + bytes(300), codec.MAGIC])
-def test_what_is_no_object_is_refused(junk: bytes) -> None:
+def test_data_without_valid_header_is_refused(junk: bytes) -> None:
     with pytest.raises(Corrupt):
         opened([junk])
 
@@ -153,7 +153,7 @@ def test_small_objects() -> None:
 
 
 @given(st.dictionaries(st.text(max_size=5), st.text(max_size=5) | st.integers() | st.none() | st.booleans()))
-def test_canonical_json_is_one_text_for_one_value(value: dict[str, object]) -> None:
+def test_canonical_json_is_deterministic(value: dict[str, object]) -> None:
     text = canonical(value)
     assert json.loads(text) == value
     assert canonical(json.loads(text)) == text
@@ -165,7 +165,7 @@ VECTORS = json.loads((Path(__file__).parent / "backup_format_vectors.json").read
 
 @pytest.mark.parametrize("vector", VECTORS, ids=[v["name"] for v in VECTORS])
 def test_vectors(vector: dict[str, object]) -> None:
-    """Committed bytes: a change of the format must be a new version, never a new meaning of the old one."""
+    """These bytes are pinned. A format change needs a new version, and must not reinterpret an old one."""
     kek = Kek.of(bytes.fromhex(str(vector["kek"])))
     dek = Dek(bytes.fromhex(str(vector["dek"])), str(vector["dek_id"]))
     plain = bytes.fromhex(str(vector["plain_seed"])) * int(str(vector["plain_repeat"]))

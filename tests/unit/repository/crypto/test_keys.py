@@ -1,4 +1,4 @@
-"""Keys: every way in which people store one, and slots that only the right one opens."""
+"""Test the accepted encodings of a key, and that only the right key opens a slot."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ secrets = st.binary(min_size=32, max_size=32)
 
 
 @given(secrets)
-def test_the_forms_of_a_key(secret: bytes) -> None:
+def test_every_key_encoding_is_parsed(secret: bytes) -> None:
     forms = (secret, secret.hex().encode(), secret.hex().upper().encode() + b"\n", base64.b64encode(secret))
     loose = (base64.urlsafe_b64encode(secret), base64.b64encode(secret).rstrip(b"="), base64.encodebytes(secret))
     for form in (*forms, *loose):
@@ -29,14 +29,14 @@ def test_the_forms_of_a_key(secret: bytes) -> None:
 @pytest.mark.parametrize(
     "text", [b"", b"short", b"a" * 29, b"=" * 44, b"g" * 64, base64.b64encode(bytes(31)), b"\xff" * 33]
 )
-def test_what_is_no_key_is_not_quoted(text: bytes) -> None:
+def test_invalid_key_is_not_echoed_in_error(text: bytes) -> None:
     with pytest.raises(Refused, match="x does not contain a valid encryption key") as error:
         Kek.parse(text, origin="x")
     assert error.value.reason == "BadKey"
     assert not text or text.decode("latin-1") not in str(error.value)
 
 
-def test_a_folder_of_keys_has_the_named_one_first_and_earlier_ones_as_far_as_they_are_there(tmp_path: Path) -> None:
+def test_key_folder_yields_current_key_then_readable_earlier_keys(tmp_path: Path) -> None:
     now = Kek.generate()
     old = Kek.generate()
     (tmp_path / "key.1").write_bytes(b"spoilt")
@@ -51,7 +51,7 @@ def test_a_folder_of_keys_has_the_named_one_first_and_earlier_ones_as_far_as_the
 
 
 @given(secrets, secrets)
-def test_slots(one: bytes, two: bytes) -> None:
+def test_slot_opens_only_with_its_key(one: bytes, two: bytes) -> None:
     first = Kek.of(one)
     second = Kek.of(two)
     dek = Dek.generate()
@@ -81,7 +81,7 @@ def test_a_slot_belongs_to_its_data_key_and_to_its_key() -> None:
     assert replace(dek, secret=bytes(32)).manifest_key() != dek.manifest_key()
 
 
-def test_unknown_slots_are_passed_over() -> None:
+def test_unknown_slots_are_skipped() -> None:
     kek = Kek.generate()
     dek = Dek.generate()
     odd = [{"alg": "X25519", "kek": kek.id}, {"kek": 3}, "text", kek.wrap(dek)]

@@ -1,4 +1,4 @@
-"""docs/recovery/matriarch-decrypt.py: the reader for a day with nothing else, held to the same vectors."""
+"""Test docs/recovery/matriarch-decrypt.py, the standalone reader for emergencies, with the product's test vectors."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ VECTORS = json.loads((Path(__file__).parent / "backup_format_vectors.json").read
 def decrypt(folder: Path, key: bytes, data: bytes) -> subprocess.CompletedProcess[bytes]:
     (folder / "key").write_bytes(key)
     (folder / "object").write_bytes(data)
-    # -I: neither this tree nor anything else of ours is importable.
+    # -I makes Matriarch's packages unavailable to the script.
     return subprocess.run(
         [sys.executable, "-I", SCRIPT, "object", folder / "key", folder / "object"], capture_output=True, check=False
     )
@@ -39,32 +39,32 @@ def test_vectors(vector: dict[str, str], tmp_path: Path) -> None:
     assert json.loads(done.stderr) == vector["context"]
 
 
-def test_what_it_refuses(tmp_path: Path) -> None:
+def test_damaged_object_or_wrong_key_is_refused(tmp_path: Path) -> None:
     kek = Kek.of(bytes(range(32)))
     dek = Dek.generate()
-    whole = seal(dek, {"backup": "x"}, "none", bytes(3 << 20), [kek.wrap(dek)])
+    sealed = seal(dek, {"backup": "x"}, "none", bytes(3 << 20), [kek.wrap(dek)])
     for data in (
-        whole[:-1],
-        whole[: -(1 << 20) - 16],
-        whole + b"\0",
-        whole[:50],
+        sealed[:-1],
+        sealed[: -(1 << 20) - 16],
+        sealed + b"\0",
+        sealed[:50],
         b"",
         b"SELECT 1",
-        whole[:-9] + whole[-8:],
+        sealed[:-9] + sealed[-8:],
     ):
         assert decrypt(tmp_path, kek.secret, data).returncode != 0
-    flipped = bytearray(whole)
-    for position in (8, 30, 60, 100, len(whole) // 2, len(whole) - 1):
+    flipped = bytearray(sealed)
+    for position in (8, 30, 60, 100, len(sealed) // 2, len(sealed) - 1):
         flipped[position] ^= 1
         assert decrypt(tmp_path, kek.secret, bytes(flipped)).returncode != 0
         flipped[position] ^= 1
     assert decrypt(tmp_path, kek.secret, bytes(flipped)).stdout == bytes(3 << 20)
-    refused = decrypt(tmp_path, bytes(32), whole)
+    refused = decrypt(tmp_path, bytes(32), sealed)
     assert refused.stdout == b""
     assert kek.id in refused.stderr.decode()
 
 
-def reader() -> ModuleType:
+def load_script() -> ModuleType:
     spec = spec_from_file_location("matriarch_decrypt", SCRIPT)
     assert spec is not None
     assert spec.loader is not None
@@ -73,12 +73,12 @@ def reader() -> ModuleType:
     return made
 
 
-def segments(line: int, *numbers: int) -> list[str]:
-    return [f"{line:08X}{n // 256:08X}{n % 256:08X}" for n in numbers]
+def segments(timeline: int, *numbers: int) -> list[str]:
+    return [f"{timeline:08X}{n // 256:08X}{n % 256:08X}" for n in numbers]
 
 
 HISTORY = {3: b"1\t0/6000028\tno recovery target specified\n"}
-"""Timeline 3 left the first one in segment 6."""
+"""Timeline 3 forked from timeline 1 in segment 6."""
 
 
 @pytest.mark.parametrize(
@@ -86,22 +86,24 @@ HISTORY = {3: b"1\t0/6000028\tno recovery target specified\n"}
     [
         pytest.param(segments(1, 4, 5, 6), {}, "", id="whole"),
         pytest.param([], {}, "", id="no archive"),
-        pytest.param(segments(1, 5, 6), {}, "04", id="right behind the backup"),
+        pytest.param(segments(1, 5, 6), {}, "04", id="gap right after the backup"),
         pytest.param([*segments(1, 4, 5), *segments(3, 6, 7)], HISTORY, "", id="over a failover"),
-        pytest.param([*segments(1, 4), *segments(3, 6, 7)], HISTORY, "05", id="the old primary never stored one"),
-        pytest.param([*segments(1, 4, 5, 6), *segments(3, 7)], HISTORY, "06", id="what was given up is no substitute"),
-        pytest.param([*segments(1, 4, 5, 6, 7, 8), *segments(3, 6)], HISTORY, "", id="the old primary went on"),
+        pytest.param([*segments(1, 4), *segments(3, 6, 7)], HISTORY, "05", id="gap on the old timeline"),
+        pytest.param(
+            [*segments(1, 4, 5, 6), *segments(3, 7)], HISTORY, "06", id="abandoned segment does not fill a gap"
+        ),
+        pytest.param([*segments(1, 4, 5, 6, 7, 8), *segments(3, 6)], HISTORY, "", id="old primary wrote past the fork"),
     ],
 )
-def test_wal_that_is_missing_behind_a_backup_is_found(names: list[str], histories: dict[int, bytes], lost: str) -> None:
-    """PostgreSQL takes the first file that is missing for the end of the archive, and opens."""
+def test_wal_gap_after_backup_is_detected(names: list[str], histories: dict[int, bytes], lost: str) -> None:
+    """PostgreSQL would treat the first missing file as the end of the archive, and finish recovery."""
     backup = {"body": {"physical": {"timeline": 1, "stop_lsn": "0/4000100"}}}
-    said = reader().missing_after(backup, names, histories)
-    assert said.partition(" ")[0][-2:] == lost
+    message = load_script().missing_after(backup, names, histories)
+    assert message.partition(" ")[0][-2:] == lost
 
 
-def test_a_backup_with_damaged_pages_is_taken_only_when_asked_for() -> None:
-    script = reader()
+def test_backup_with_damaged_pages_is_chosen_only_on_request() -> None:
+    script = load_script()
 
     def made(number: int, pages: str) -> dict[str, Any]:
         body = {
@@ -119,6 +121,6 @@ def test_a_backup_with_damaged_pages_is_taken_only_when_asked_for() -> None:
     assert script.choose([good, bad], None, False) is good
     assert script.choose([good, bad], None, True) is bad
     assert script.choose([good, bad], "2", True) is bad
-    for found, wanted in (([good, bad], "2"), ([bad], None)):
+    for found, reference in (([good, bad], "2"), ([bad], None)):
         with pytest.raises(script.Bad, match="damaged"):
-            script.choose(found, wanted, False)
+            script.choose(found, reference, False)

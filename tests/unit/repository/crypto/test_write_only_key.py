@@ -1,4 +1,4 @@
-"""Public-key slots: whoever has the public half writes what only the private half opens."""
+"""Test public-key slots: the public key can write backups, but only the private key can read them."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ from tests.unit.support.stored_backups import KEY, SYSTEM, add, files
 
 PAIR = PrivateKey(bytes(range(32)))
 DEK = Dek(bytes(range(50, 82)), "00112233445566778899aabbccddeeff")
-# Made once; a later version that reads it otherwise reads no old backup.
+# A fixed vector. A version that cannot open it cannot read existing backups.
 SLOT = {
     "alg": "X25519",
     "kek": "47917ad7f5137c6a",
@@ -45,13 +45,13 @@ def store(tmp_path: Path) -> LocalDirectory:
     return found
 
 
-def test_the_slot_of_the_documentation() -> None:
+def test_documented_slot_opens() -> None:
     assert PAIR.id == SLOT["kek"]
     assert open_slots(DEK.id, [SLOT], [PAIR], what="it") == DEK
 
 
 @given(st.binary(min_size=32, max_size=32))
-def test_only_the_private_half_opens(secret: bytes) -> None:
+def test_only_the_private_key_opens_a_slot(secret: bytes) -> None:
     pair = PrivateKey(secret)
     dek = Dek.generate()
     for writer in (pair.public, pair):
@@ -64,7 +64,7 @@ def test_only_the_private_half_opens(secret: bytes) -> None:
             open_slots(dek.id, [slot], [KEY, PrivateKey(bytes(31) + b"\1")], what="it")
 
 
-def test_nothing_of_a_slot_can_be_altered_or_moved() -> None:
+def test_altered_or_moved_slot_is_rejected() -> None:
     with pytest.raises(Corrupt):
         PAIR.unwrap("ff" * 16, SLOT)  # of another backup
     for field in ("epk", "wrapped"):
@@ -78,16 +78,16 @@ def test_nothing_of_a_slot_can_be_altered_or_moved() -> None:
                 PAIR.unwrap(DEK.id, {**SLOT, field: value})
         with pytest.raises(Corrupt):
             PAIR.unwrap(DEK.id, {k: v for k, v in SLOT.items() if k != field})
-    # What is sealed for one purpose is nothing for another.
+    # A box sealed for another purpose must not open as a key slot.
     sealed = sealed_box.seal(PAIR.public.public, DEK.secret, sealed_box.BUNDLE, DEK.id)
     with pytest.raises(Corrupt):
         PAIR.unwrap(DEK.id, sealed)
-    # A slot of one way of wrapping under the name of the other is passed over.
+    # A slot labelled with the wrong algorithm is skipped.
     with pytest.raises(Refused):
         open_slots(DEK.id, [{**SLOT, "alg": "A256GCM"}], [PAIR], what="it")
 
 
-def test_the_forms_of_a_pair() -> None:
+def test_key_pair_text_forms_are_parsed() -> None:
     assert Kek.parse(PAIR.text.encode() + b"\n", origin="x") == PAIR
     assert Kek.parse(PAIR.public.text.encode(), origin="x") == PAIR.public
     assert PAIR.text[15:] not in repr(PAIR) + str(PAIR)
@@ -97,19 +97,19 @@ def test_the_forms_of_a_pair() -> None:
             Kek.parse(text, origin="x")
 
 
-def test_a_writer_of_backups_reads_none(store: LocalDirectory) -> None:
+def test_public_key_cannot_read_backups(store: LocalDirectory) -> None:
     made = add(store, 1, key=PAIR.public)
     with pytest.raises(Refused, match="only the public key"):
         manifest_reader.open_manifest(store, made, [PAIR.public])
     assert manifest_reader.open_manifest(store, made, [PAIR]).dek is not None
-    # A second attempt of the same Job may say that the first one is there, and no more.
+    # A retry of the Job can confirm that its backup exists, but cannot read it.
     own = manifest_reader.open_own(store, made, PAIR.public)
     assert (own.body, own.dek, own.details.databases) == (made.body, None, ())
-    with pytest.raises(Refused):  # of somebody else's
+    with pytest.raises(Refused):  # written with another key
         manifest_reader.open_own(store, add(store, 1), PAIR.public)
 
 
-def test_from_a_key_to_a_pair_and_back(store: LocalDirectory) -> None:
+def test_rotation_from_symmetric_key_to_pair_and_back(store: LocalDirectory) -> None:
     add(store, 2)
     add(store, 1, key=PAIR.public)
     name = named("000000010000000000000001")
@@ -132,14 +132,14 @@ def test_from_a_key_to_a_pair_and_back(store: LocalDirectory) -> None:
         manifest_reader.open_manifest(store, manifest, [PAIR])
 
 
-def test_an_archive_does_not_change_to_a_key_that_only_writes() -> None:
+def test_archive_does_not_switch_to_write_only_key() -> None:
     ring = Keyring([KEY], lambda: 0.0, lambda: [PAIR.public])
     _, slots = ring.current()
     assert [s["alg"] for s in slots] == ["A256GCM"]
 
 
-def test_another_service_is_one_more_subclass() -> None:
-    """Nothing but `id`, `algorithm`, `wrap` and `unwrap` is asked of a key."""
+def test_new_key_service_needs_only_a_subclass() -> None:
+    """A key needs only `id`, `algorithm`, `wrap` and `unwrap`."""
 
     class Service(Kek):
         algorithm = "SERVICE"
@@ -155,20 +155,20 @@ def test_another_service_is_one_more_subclass() -> None:
             return Dek(bytes.fromhex(slot["at"]), dek_id)  # type: ignore[index]
 
     service = Service()
-    whole = seal(DEK, {"backup": "x"}, "none", b"text", [service.wrap(DEK)])
+    sealed_object = seal(DEK, {"backup": "x"}, "none", b"text", [service.wrap(DEK)])
     opener = Opener(keys=[service])
-    assert b"".join((*opener.update(whole), opener.finish())) == b"text"
+    assert b"".join((*opener.update(sealed_object), opener.finish())) == b"text"
 
 
 @pytest.mark.parametrize("key", [PAIR, replace(KEY)], ids=["pair", "key"])
 def test_the_stand_alone_reader_opens_both_kinds(tmp_path: Path, key: PrivateKey | LocalKey) -> None:
-    whole = seal(DEK, {"backup": "x"}, "none", b"text" * 999, [PAIR.wrap(DEK), KEY.wrap(DEK)])
+    sealed_object = seal(DEK, {"backup": "x"}, "none", b"text" * 999, [PAIR.wrap(DEK), KEY.wrap(DEK)])
     (tmp_path / "key").write_text(key.text if isinstance(key, PrivateKey) else key.secret.hex())
-    (tmp_path / "object").write_bytes(whole)
-    words = [sys.executable, "-I", SCRIPT, "object", tmp_path / "key", tmp_path / "object"]
-    assert subprocess.run(words, capture_output=True, check=True).stdout == b"text" * 999
+    (tmp_path / "object").write_bytes(sealed_object)
+    command = [sys.executable, "-I", SCRIPT, "object", tmp_path / "key", tmp_path / "object"]
+    assert subprocess.run(command, capture_output=True, check=True).stdout == b"text" * 999
     (tmp_path / "key").write_text(PAIR.public.text)
-    refused = subprocess.run(words, capture_output=True, check=False)
+    refused = subprocess.run(command, capture_output=True, check=False)
     assert refused.returncode == 1
     assert b"public key" in refused.stderr
 

@@ -1,4 +1,4 @@
-"""What an error of Google's client library means, kind by kind: the words of answers are those of its documentation."""
+"""Test the classification of errors from Google's client library. The messages come from Google's documentation."""
 
 from __future__ import annotations
 
@@ -24,34 +24,34 @@ from matriarch.common.errors import Refused, Unavailable
 from matriarch.repository.stores.gcs_errors import explain
 from matriarch.repository.stores.gcs_protocol import is_missing, is_precondition_failed, may_have_worked, status_of
 
-WHERE = "gs://backups/orders"
+ADDRESS = "gs://backups/orders"
 
 
-def answer(status: int, message: str = "", reason: str = "") -> Exception:
+def failure(status: int, message: str = "", reason: str = "") -> Exception:
     import json
 
-    made = requests.Response()
-    made.status_code = status
-    made.request = requests.Request("GET", "https://storage.googleapis.com/x").prepare()
-    made._content = json.dumps({"error": {"message": message, "errors": [{"reason": reason}]}}).encode()
-    return from_http_response(made)  # type: ignore[no-any-return]
+    response = requests.Response()
+    response.status_code = status
+    response.request = requests.Request("GET", "https://storage.googleapis.com/x").prepare()
+    response._content = json.dumps({"error": {"message": message, "errors": [{"reason": reason}]}}).encode()
+    return from_http_response(response)  # type: ignore[no-any-return]
 
 
 @pytest.mark.parametrize(
-    ("error", "kind", "reason", "says"),
+    ("error", "kind", "reason", "expected_text"),
     [
-        (answer(401, "Invalid Credentials", "authError"), Refused, "CredentialsRefused", "service account's key"),
-        (answer(403, "x has no storage.objects.list", "forbidden"), Refused, "CredentialsRefused", "role"),
-        (answer(403, "Rate Limit Exceeded", "rateLimitExceeded"), Unavailable, "StoreUnavailable", "is unavailable"),
-        (answer(403, "Object is subject to bucket's retention policy", "retentionPolicyNotMet"), Refused,
+        (failure(401, "Invalid Credentials", "authError"), Refused, "CredentialsRefused", "service account's key"),
+        (failure(403, "x has no storage.objects.list", "forbidden"), Refused, "CredentialsRefused", "role"),
+        (failure(403, "Rate Limit Exceeded", "rateLimitExceeded"), Unavailable, "StoreUnavailable", "is unavailable"),
+        (failure(403, "Object is subject to bucket's retention policy", "retentionPolicyNotMet"), Refused,
          "StoreRefused", "without a retention policy"),
-        (answer(404, "The specified bucket does not exist.", "notFound"), Refused, "BucketMissing", "bucket backups"),
-        (answer(429, "rate of requests", "rateLimitExceeded"), Unavailable, "StoreUnavailable", "rate of requests"),
-        (answer(408), Unavailable, "StoreUnavailable", ""),
-        (answer(500), Unavailable, "StoreUnavailable", ""),
-        (answer(503, "backendError"), Unavailable, "StoreUnavailable", "backendError"),
-        (answer(400, "Invalid argument.", "invalid"), Refused, "StoreRefused", "400"),
-        (answer(400, "Provided CRC32C does not match", "invalid"), Unavailable, "StoreUnavailable", "corrupted"),
+        (failure(404, "The specified bucket does not exist.", "notFound"), Refused, "BucketMissing", "bucket backups"),
+        (failure(429, "rate of requests", "rateLimitExceeded"), Unavailable, "StoreUnavailable", "rate of requests"),
+        (failure(408), Unavailable, "StoreUnavailable", ""),
+        (failure(500), Unavailable, "StoreUnavailable", ""),
+        (failure(503, "backendError"), Unavailable, "StoreUnavailable", "backendError"),
+        (failure(400, "Invalid argument.", "invalid"), Refused, "StoreRefused", "400"),
+        (failure(400, "Provided CRC32C does not match", "invalid"), Unavailable, "StoreUnavailable", "corrupted"),
         (auth.DefaultCredentialsError("none"), Refused, "CredentialsMissing", "GOOGLE_APPLICATION_CREDENTIALS"),
         (auth.RefreshError("invalid_grant: Invalid JWT Signature."), Refused, "CredentialsRefused", "Signature"),
         (auth.RefreshError("away", retryable=True), Unavailable, "StoreUnavailable", "away"),
@@ -69,29 +69,31 @@ def answer(status: int, message: str = "", reason: str = "") -> Exception:
         (OSError("network down"), Unavailable, "StoreUnavailable", "network down"),
     ],
 )  # fmt: skip
-def test_errors(error: Exception, kind: type[Any], reason: str, says: str) -> None:
-    found = explain(error, WHERE)
+def test_error_maps_to_type_reason_and_message(
+    error: Exception, kind: type[Any], reason: str, expected_text: str
+) -> None:
+    found = explain(error, ADDRESS)
     assert (type(found), getattr(found, "reason", "")) == (kind, reason)
-    assert says in str(found)
+    assert expected_text in str(found)
 
 
-def test_a_bug_is_none_of_these() -> None:
+def test_unexpected_exception_is_reraised() -> None:
     with pytest.raises(ZeroDivisionError):
-        explain(ZeroDivisionError(), WHERE)
+        explain(ZeroDivisionError(), ADDRESS)
 
 
 @pytest.mark.parametrize(
-    ("error", "missing", "taken", "perhaps"),
+    ("error", "missing", "exists", "uncertain"),
     [
-        (answer(404, "No such object: backups/a"), True, False, False),
-        (answer(404, "The specified bucket does not exist."), False, False, False),
-        (answer(410), True, False, False),
-        (answer(412, "conditionNotMet"), False, True, False),
-        (answer(429), False, False, False),
-        (answer(503), False, False, True),
+        (failure(404, "No such object: backups/a"), True, False, False),
+        (failure(404, "The specified bucket does not exist."), False, False, False),
+        (failure(410), True, False, False),
+        (failure(412, "conditionNotMet"), False, True, False),
+        (failure(429), False, False, False),
+        (failure(503), False, False, True),
         (ReadTimeout(), False, False, True),
     ],
 )
-def test_what_became_of_a_request(error: Exception, missing: bool, taken: bool, perhaps: bool) -> None:
-    assert (is_missing(error), is_precondition_failed(error), may_have_worked(error)) == (missing, taken, perhaps)
+def test_request_outcome_is_classified(error: Exception, missing: bool, exists: bool, uncertain: bool) -> None:
+    assert (is_missing(error), is_precondition_failed(error), may_have_worked(error)) == (missing, exists, uncertain)
     assert status_of(error) == getattr(error, "code", None)

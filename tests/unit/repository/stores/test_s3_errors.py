@@ -1,4 +1,4 @@
-"""What an S3 store's answer means for a person."""
+"""Test how S3 errors are explained to the user."""
 
 from __future__ import annotations
 
@@ -8,22 +8,22 @@ from matriarch.common.errors import Refused, Unavailable
 from matriarch.repository.stores.s3_errors import explain
 
 
-def test_a_clock_that_is_wrong_is_named_and_not_the_credentials() -> None:
-    answer = {
+def test_clock_skew_is_not_reported_as_bad_credentials() -> None:
+    response = {
         "Error": {"Code": "RequestTimeTooSkewed", "Message": "The difference is too large."},
         "ResponseMetadata": {"HTTPStatusCode": 403},
     }
-    found = explain(ClientError(answer, "PutObject"), "s3://backups/orders")  # type: ignore[arg-type]  # not all of it
-    assert isinstance(found, Refused)
-    assert found.reason == "ClockSkewed"
-    assert "clock" in str(found)
+    error = explain(ClientError(response, "PutObject"), "s3://backups/orders")  # type: ignore[arg-type]  # partial response
+    assert isinstance(error, Refused)
+    assert error.reason == "ClockSkewed"
+    assert "clock" in str(error)
 
 
-def test_a_folder_that_went_in_the_middle_of_a_put_is_worth_another_try() -> None:
-    """versitygw keeps objects as files: a delete that empties a folder takes it, also from under a put."""
-    answer = {
+def test_folder_deleted_during_put_is_retryable() -> None:
+    """versitygw stores objects as files. A delete removes an emptied folder, even while a put is using it."""
+    response = {
         "Error": {"Code": "ExistingObjectIsDirectory", "Message": "Existing Object is a directory."},
         "ResponseMetadata": {"HTTPStatusCode": 409},
     }
-    found = explain(ClientError(answer, "PutObject"), "s3://backups/orders")  # type: ignore[arg-type]  # not all of it
-    assert isinstance(found, Unavailable)
+    error = explain(ClientError(response, "PutObject"), "s3://backups/orders")  # type: ignore[arg-type]  # partial response
+    assert isinstance(error, Unavailable)

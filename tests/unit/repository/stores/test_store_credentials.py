@@ -1,4 +1,4 @@
-"""Credentials of a store show in no message, whatever a Secret holds by mistake or on purpose."""
+"""Test that error messages never contain store credentials, whatever the Secret holds."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ KEY = "-----BEGIN PRIVATE KEY-----\nMIGHAgEAMBMG\n-----END PRIVATE KEY-----\n"
 
 
 @pytest.mark.parametrize("entry", ["access-key", "secret-key"])
-def test_a_value_that_is_no_access_key_is_refused_and_not_quoted(tmp_path: Path, entry: str) -> None:
+def test_invalid_access_key_is_refused_and_not_echoed(tmp_path: Path, entry: str) -> None:
     for name in ("access-key", "secret-key"):
         (tmp_path / name).write_text(KEY if name == entry else "word\n")
     spec = S3Store(bucket="backups", endpoint="http://127.0.0.1:1", credentials=str(tmp_path))
@@ -25,6 +25,6 @@ def test_a_value_that_is_no_access_key_is_refused_and_not_quoted(tmp_path: Path,
     assert "MIGH" not in str(error.value)
 
 
-def test_the_text_of_a_header_that_is_refused_is_not_passed_on() -> None:
+def test_rejected_header_value_is_not_echoed() -> None:
     error = explain(ValueError(f"Invalid header value {f'Credential={KEY}'.encode()!r}"), "s3://backups")
     assert "MIGH" not in str(error)

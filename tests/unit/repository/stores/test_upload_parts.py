@@ -1,4 +1,4 @@
-"""An upload in parts: as many as S3 takes, and never more of them in memory than a backup's Job has room for."""
+"""Test that multipart uploads stay within S3's part limit and the backup Job's memory."""
 
 from __future__ import annotations
 
@@ -18,8 +18,8 @@ from matriarch.resources.jobs.job import logical_memory
 GIB = 1 << 30
 
 
-class Slow:
-    """A server that takes parts more slowly than they are made."""
+class SlowClient:
+    """A fake S3 client that accepts parts more slowly than they are produced."""
 
     def __init__(self, pause: float = 0.05) -> None:
         self.pause = pause
@@ -39,7 +39,7 @@ class Slow:
 
 @pytest.mark.parametrize("stored", [GIB, 300 * GIB, 480 * GIB, 900 * GIB])
 def test_memory_has_a_bound_for_normal_sizes(stored: int) -> None:
-    server = Slow()
+    server = SlowClient()
     store = s3.S3(S3Store(bucket="b"))
     store._made = server  # type: ignore[assignment]
     upload = store.upload("logical/x", estimate=stored)
@@ -58,23 +58,23 @@ def test_memory_has_a_bound_for_normal_sizes(stored: int) -> None:
     assert peak < 170 << 20
 
 
-@pytest.mark.parametrize(("compression", "most"), [(True, 1.08), (False, 2.05)])
+@pytest.mark.parametrize(("compression", "ratio"), [(True, 1.08), (False, 2.05)])
 @pytest.mark.parametrize("size", [GIB, 205 * GIB, 480 * GIB, 1000 * GIB])
-def test_random_bytes_fit_into_the_memory_of_the_job(size: int, compression: bool, most: float) -> None:
-    """`most`: bytes stored for each of a database that is all random bytea."""
+def test_random_bytes_fit_into_the_memory_of_the_job(size: int, compression: bool, ratio: float) -> None:
+    """`ratio` is the number of bytes stored per byte of a database that holds only random bytea."""
     estimate = estimate_stored_size(size, compression=compression)
-    left = int(size * most)
+    left = int(size * ratio)
     parts = []
     while left > 0:
         parts.append(min(left, stores_s3.part_size(estimate, len(parts) + 1)))
         left -= parts[-1]
     assert len(parts) <= stores_s3.MAX_PARTS
-    beside = 112 << 20  # what a Job holds besides, see docs/backup/backups.md
-    assert beside + max(parts) <= quantity(logical_memory(size, compressed=compression))
+    overhead = 112 << 20  # the Job's other memory; see docs/backup/backups.md
+    assert overhead + max(parts) <= quantity(logical_memory(size, compressed=compression))
 
 
 @pytest.mark.parametrize("stored", [GIB, 300 * GIB, 900 * GIB, 3000 * GIB])
-def test_there_are_parts_enough_also_for_three_times_the_estimate(stored: int) -> None:
+def test_part_limit_allows_three_times_the_estimate(stored: int) -> None:
     first = stores_s3.part_size(stored, 1)
     assert first <= max(stores_s3.PART, 160 << 20, stored // 6999)
     sizes = [stores_s3.part_size(stored, number) for number in range(1, stores_s3.MAX_PARTS + 1)]
@@ -82,8 +82,8 @@ def test_there_are_parts_enough_also_for_three_times_the_estimate(stored: int) -
     assert sum(sizes) >= 3 * stored
 
 
-def test_a_stream_of_more_parts_than_there_are_gets_bigger_ones() -> None:
-    server = Slow(pause=0)
+def test_parts_grow_to_stay_within_part_limit() -> None:
+    server = SlowClient(pause=0)
     store = s3.S3(S3Store(bucket="b"))
     store._made = server  # type: ignore[assignment]
     upload = store.upload("logical/x", estimate=0, part=10)

@@ -1,4 +1,4 @@
-"""The pure parts of incremental backups: summaries as PostgreSQL writes them, pages to read, chains put together."""
+"""Test the pure parts of incremental backups: parsing WAL summaries, choosing pages to read, and merging chains."""
 
 from __future__ import annotations
 
@@ -51,7 +51,7 @@ Entry = tuple[int, int, int, int, int, set[int]]  # tablespace, database, relati
 
 
 def summary(entries: Iterable[Entry]) -> bytes:
-    """As blkreftable.c writes it: a chunk of many pages as a bitmap, of few as an array."""
+    """Encode a summary as blkreftable.c does: dense chunks as bitmaps, and sparse ones as arrays."""
     text = struct.pack("<I", 0x652B137B)
     for space, database, node, fork, limit, pages in sorted(entries):
         chunks: dict[int, list[int]] = {}
@@ -60,12 +60,12 @@ def summary(entries: Iterable[Entry]) -> bytes:
         count = max(chunks, default=-1) + 1
         parts = []
         for n in range(count):
-            some = chunks.get(n, [])
-            if len(some) < 4096:
-                parts.append(np.array(some, "<u2"))
+            chunk = chunks.get(n, [])
+            if len(chunk) < 4096:
+                parts.append(np.array(chunk, "<u2"))
             else:
                 flags = np.zeros(1 << 16, np.uint8)
-                flags[some] = 1
+                flags[chunk] = 1
                 parts.append(np.packbits(flags, bitorder="little").view("<u2"))
         text += struct.pack("<IIIiII", space, database, node, fork, limit, count)
         text += np.array([len(p) for p in parts], "<u2").tobytes() + b"".join(p.tobytes() for p in parts)
@@ -82,33 +82,33 @@ page_sets = st.one_of(
 
 @settings(max_examples=40, deadline=None)
 @given(st.lists(page_sets, min_size=1, max_size=4), st.integers(0, 150_000), st.integers(1, 150_000))
-def test_changes_are_all_that_any_summary_says(touched: list[set[int]], first: int, length: int) -> None:
+def test_changes_are_the_union_of_all_summaries(touched: list[set[int]], first: int, length: int) -> None:
     changes = Changes()
     for pages in touched:
         changes.add(summary([(1663, 5, 16384, 0, NO_LIMIT, pages), (1663, 5, 16384, 2, NO_LIMIT, {7})]))
     fork = changes.of(5, 16384)
     assert fork is not None
-    wanted = {p for pages in touched for p in pages if first <= p < first + length}
-    assert fork.pages(first, first + length).tolist() == sorted(wanted)
+    expected = {p for pages in touched for p in pages if first <= p < first + length}
+    assert fork.pages(first, first + length).tolist() == sorted(expected)
     assert changes.of(5, 16385) is None
     assert not changes.is_new(5)
 
 
 @pytest.mark.parametrize("extra", [0, 1, 2, 5000])
 @pytest.mark.parametrize("first", [1, 4000, 4095, 5000])
-def test_pages_that_are_many_only_together(first: int, extra: int) -> None:
-    """The page numbers of several summaries become a bitmap when together they are more than a bitmap's words."""
+def test_sparse_summaries_merge_into_a_bitmap(first: int, extra: int) -> None:
+    """Page numbers from several summaries become a bitmap once they outnumber the bitmap's words."""
     changes = Changes()
-    there: set[int] = set()
+    all_pages: set[int] = set()
     for pages in (set(range(first)), set(range(2048, 6143 + extra)), {9, 65_535}):
         changes.add(summary([(1663, 5, 16384, 0, NO_LIMIT, pages)]))
-        there |= pages
+        all_pages |= pages
     fork = changes.of(5, 16384)
     assert fork is not None
-    assert fork.pages(0, 65_536).tolist() == sorted(there)
+    assert fork.pages(0, 65_536).tolist() == sorted(all_pages)
 
 
-def test_limits_and_databases() -> None:
+def test_truncation_limits_and_new_databases_are_recorded() -> None:
     changes = Changes()
     changes.add(summary([(1663, 5, 9, 0, 40, set()), (1664, 0, 1262, 0, NO_LIMIT, {3}), (1663, 6, 0, 0, 0, set())]))
     changes.add(summary([(1663, 5, 9, 0, 50, {60}), (1700, 5, 10, 0, NO_LIMIT, {1})]))
@@ -133,7 +133,7 @@ def test_a_summary_that_was_altered_anywhere_is_refused(data: st.DataObject) -> 
             Changes().add(broken)
 
 
-def found(path: str, pages: int) -> DataFile:
+def data_file(path: str, pages: int) -> DataFile:
     return DataFile(path, pages * PAGE, 1, 0o600)
 
 
@@ -151,10 +151,10 @@ PATH = "base/5/16384"
     [
         pytest.param(PATH, 100, 100, NO_LIMIT, {3, 7}, [3, 7], 100, id="touched"),
         pytest.param(PATH, 100, 100, NO_LIMIT, set(), [], 100, id="untouched"),
-        pytest.param(PATH, 100, 102, NO_LIMIT, {3}, [3, 100, 101], 100, id="extended, also by pages nobody logged"),
+        pytest.param(PATH, 100, 102, NO_LIMIT, {3}, [3, 100, 101], 100, id="extended, including unlogged pages"),
         pytest.param(PATH, 100, 40, 40, {3, 70}, [3], 40, id="truncated"),
         pytest.param(PATH, 100, 50, 40, {3, 45}, [3, *range(40, 50)], 40, id="truncated and extended again"),
-        pytest.param(PATH, 100, 100, 0, {3}, None, None, id="made anew under the same number"),
+        pytest.param(PATH, 100, 100, 0, {3}, None, None, id="recreated with the same number"),
         pytest.param(PATH, 100, 100, NO_LIMIT, set(range(95)), None, None, id="nearly all of it"),
         pytest.param(PATH, None, 100, NO_LIMIT, {3}, None, None, id="not in the parent"),
         pytest.param(PATH, 0, 100, NO_LIMIT, {3}, None, None, id="empty in the parent"),
@@ -176,7 +176,7 @@ def test_pages_to_read(
     inherits: int | None,
 ) -> None:
     known = {} if before is None else {path: ParentFile(before * PAGE, None)}
-    delta = plan_relation_delta(found(path, now), known, changed(limit, touched), SEGMENT)
+    delta = plan_relation_delta(data_file(path, now), known, changed(limit, touched), SEGMENT)
     if pages is None:
         assert delta is None
     else:
@@ -188,15 +188,16 @@ def test_a_new_database_and_odd_sizes_are_read_whole() -> None:
     known = {PATH: ParentFile(100 * PAGE, None), "global/1262": ParentFile(2 * PAGE, None)}
     changes = Changes()
     changes.add(summary([(1663, 5, 0, 0, 0, set())]))
-    assert plan_relation_delta(found(PATH, 100), known, changes, SEGMENT) is None
-    shared = plan_relation_delta(found("global/1262", 2), known, changes, SEGMENT)
+    assert plan_relation_delta(data_file(PATH, 100), known, changes, SEGMENT) is None
+    shared = plan_relation_delta(data_file("global/1262", 2), known, changes, SEGMENT)
     assert shared is not None
     assert not len(shared.pages)
     assert (
         plan_relation_delta(DataFile(PATH, 100 * PAGE - 1, 1, 0o600), known, changed(NO_LIMIT, set()), SEGMENT) is None
     )
     assert (
-        plan_relation_delta(found(PATH, 100), {PATH: ParentFile(77, None)}, changed(NO_LIMIT, set()), SEGMENT) is None
+        plan_relation_delta(data_file(PATH, 100), {PATH: ParentFile(77, None)}, changed(NO_LIMIT, set()), SEGMENT)
+        is None
     )
 
 
@@ -204,7 +205,7 @@ ascending = st.sets(st.integers(0, 300), min_size=1, max_size=60).map(lambda s: 
 
 
 @given(ascending)
-def test_runs_come_back(pages: np.ndarray[tuple[int], np.dtype[np.uint32]]) -> None:
+def test_page_runs_round_trip(pages: np.ndarray[tuple[int], np.dtype[np.uint32]]) -> None:
     runs = pack_runs(pages)
     if runs is None:
         assert pages.tolist() == list(range(int(pages[0]), int(pages[-1]) + 1))
@@ -217,14 +218,14 @@ def test_runs_come_back(pages: np.ndarray[tuple[int], np.dtype[np.uint32]]) -> N
 @pytest.mark.parametrize(
     "runs", ["", "0", "1 1", "0 1 0 1", "0 2 -1 1", "0 0 1 3", "0 x", "0 3 99999999999 1", "0 4 1 -1"]
 )
-def test_runs_that_can_not_be_are_refused(runs: str) -> None:
+def test_invalid_page_runs_are_refused(runs: str) -> None:
     with pytest.raises(ValueError, match=r"page ranges|invalid literal"):
         unpack(runs, 3 if runs != "0 3 99999999999 1" else 4)
 
 
 @given(st.lists(ascending, max_size=6), st.integers(1, 9))
-def test_every_page_is_cut_once(sets: list[np.ndarray[tuple[int], np.dtype[np.uint32]]], limit: int) -> None:
-    deltas = [Delta(found(f"base/5/{n}", 400), pages, 400 * PAGE) for n, pages in enumerate(sets)]
+def test_every_page_is_in_exactly_one_pack(sets: list[np.ndarray[tuple[int], np.dtype[np.uint32]]], limit: int) -> None:
+    deltas = [Delta(data_file(f"base/5/{n}", 400), pages, 400 * PAGE) for n, pages in enumerate(sets)]
     seen: dict[str, list[int]] = {}
     for pack in split_into_packs(deltas, limit * PAGE):
         assert sum(s.length or 0 for s in pack) <= limit * PAGE
@@ -236,7 +237,7 @@ def test_every_page_is_cut_once(sets: list[np.ndarray[tuple[int], np.dtype[np.ui
     assert seen == {d.file.path: d.pages.tolist() for d in deltas}
 
 
-# A chain, as an array of what each link holds of one file, against a plain application of one after the other.
+# A chain lists the pages of one file that each backup holds. Merging must equal applying the backups in order.
 links = st.lists(
     st.tuples(st.integers(1, 40), st.integers(0, 40), st.sets(st.integers(0, 39), max_size=40), st.integers(1, 8)),
     min_size=1,
@@ -249,11 +250,11 @@ def link(number: int, size: int, inherits: int, pages: list[int], per_piece: int
     pieces = []
     at = 0
     for start in range(0, len(pages), per_piece):
-        some = np.array(pages[start : start + per_piece], np.uint32)
+        chunk = np.array(pages[start : start + per_piece], np.uint32)
         pieces.append(
-            Piece(pack=0, at=at, offset=int(some[0]) * PAGE, size=len(some) * PAGE, sha256="", runs=pack_runs(some))
+            Piece(pack=0, at=at, offset=int(chunk[0]) * PAGE, size=len(chunk) * PAGE, sha256="", runs=pack_runs(chunk))
         )
-        at += len(some) * PAGE
+        at += len(chunk) * PAGE
     file = File(path=PATH, size=size * PAGE, mtime=1, mode=0o600, pieces=tuple(pieces), inherits=inherits * PAGE)
     pack = Pack(path=f"{number}", object_id=None, stored_size=1, stored_sha256="", size=at)
     return FileMap(
@@ -262,13 +263,13 @@ def link(number: int, size: int, inherits: int, pages: list[int], per_piece: int
 
 
 @given(links)
-def test_a_merged_chain_is_the_newest_page_of_each(
+def test_merged_chain_has_newest_version_of_each_page(
     drawn: list[tuple[int, int, set[int], int]],
 ) -> None:
     chain = []
     content = list[tuple[int, int] | None]()
-    for number, (size, wished, pages, per_piece) in enumerate(drawn):
-        inherits = 0 if number == 0 else min(wished, size)
+    for number, (size, requested, pages, per_piece) in enumerate(drawn):
+        inherits = 0 if number == 0 else min(requested, size)
         held = [p for p in sorted(pages) if p < size]
         chain.append(link(number, size, inherits, held, per_piece))
         before = content[:inherits] + [None] * (inherits - len(content[:inherits]))
@@ -294,7 +295,7 @@ def test_a_merged_chain_is_the_newest_page_of_each(
     assert restored == content
 
 
-def test_a_file_that_is_no_number_of_pages_is_inherited_to_its_last_byte() -> None:
+def test_file_with_partial_last_page_is_fully_inherited() -> None:
     size = 2 * PAGE + 100
     old = Piece(pack=0, at=0, offset=0, size=size, sha256="")
     full = FileMap(
@@ -323,22 +324,22 @@ def test_a_parent_without_the_file_is_refused() -> None:
 def test_a_map_of_version_1_inherits_nothing() -> None:
     control = [File(path=p, size=0, mtime=1, mode=0o600, pieces=()) for p in ("PG_VERSION", "backup_label")]
     control.append(File(path="global/pg_control", size=0, mtime=1, mode=0o600, pieces=()))
-    heir = File(path="x", size=9, mtime=1, mode=0o600, pieces=(), inherits=9)
+    inheriting = File(path="x", size=9, mtime=1, mode=0o600, pieces=(), inherits=9)
     folder = (Directory(path="global", mode=0o700),)
-    made = FileMap(version=2, backup="b", directories=folder, files=(*control, heir), packs=(), bad_pages=())
-    assert FileMap.from_json(made.to_json(), backup="b") == made
-    full = replace(made, version=1, files=tuple(control))
+    file_map = FileMap(version=2, backup="b", directories=folder, files=(*control, inheriting), packs=(), bad_pages=())
+    assert FileMap.from_json(file_map.to_json(), backup="b") == file_map
+    full = replace(file_map, version=1, files=tuple(control))
     assert not any(word in full.to_json() for word in (b"inherits", b"runs", b"sha256"))  # older programs read it
     for broken in (
-        replace(made, version=1),
-        replace(made, version=3),
-        replace(made, files=(*control, replace(heir, size=8))),
+        replace(file_map, version=1),
+        replace(file_map, version=3),
+        replace(file_map, files=(*control, replace(inheriting, size=8))),
     ):
         with pytest.raises(Corrupt):
             FileMap.from_json(broken.to_json(), backup="b")
 
 
-def test_of_a_piece_of_which_nothing_is_wanted_nothing_is_written() -> None:
+def test_piece_without_selected_pages_writes_nothing() -> None:
     file = File(path="x", size=PAGE, mtime=1, mode=0o600, pieces=())
     piece = Piece(pack=0, at=0, offset=0, size=PAGE, sha256="")
     assert spans(piece, Destination(file, PAGE, bits=b"\x00")) == []

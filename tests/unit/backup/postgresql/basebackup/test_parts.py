@@ -1,4 +1,4 @@
-"""The pure parts of physical backups: exclusions, packing, page checksums, WAL names, the map, recovery's lines."""
+"""Test the pure parts of physical backups: exclusions, packs, checksums, WAL names, file map and recovery settings."""
 
 from __future__ import annotations
 
@@ -24,8 +24,8 @@ from matriarch.decide.restore.pitr import Target
 U32 = 0xFFFFFFFF
 
 
-def by_the_book(page: bytes, block: int) -> int:
-    """storage/checksum_impl.h, word by word."""
+def reference_checksum(page: bytes, block: int) -> int:
+    """Compute a page checksum with a literal port of storage/checksum_impl.h."""
     from matriarch.backup.postgresql.basebackup.page_checksums import _OFFSETS
 
     words = list(struct.unpack("<2048I", page))
@@ -41,17 +41,17 @@ def by_the_book(page: bytes, block: int) -> int:
 
 
 @given(st.binary(min_size=64, max_size=64), st.integers(0, U32))
-def test_page_checksum_is_that_of_the_header_file(seed: bytes, block: int) -> None:
+def test_page_checksum_matches_postgresql(seed: bytes, block: int) -> None:
     page = (seed * 128)[:PAGE]
     other = bytes(reversed(page))
     blocks = np.array([block, block ^ 1], dtype=np.uint32)
-    for library in {NATIVE, None}:  # compiled, where it is, and by numpy
+    for library in {NATIVE, None}:  # the native code, if built, and NumPy
         found = checksums(page + other, blocks, library)
-        assert list(found) == [by_the_book(page, block), by_the_book(other, block ^ 1)]
+        assert list(found) == [reference_checksum(page, block), reference_checksum(other, block ^ 1)]
 
 
 @pytest.mark.parametrize("size", [PAGE - 1, PAGE + 1, 2 * PAGE])
-def test_bytes_that_are_not_as_many_pages_as_there_are_numbers(size: int) -> None:
+def test_data_size_must_match_block_count(size: int) -> None:
     with pytest.raises(ValueError, match="are not 1 pages"):
         checksums(bytes(size), np.array([1], dtype=np.uint32))
 
@@ -59,22 +59,22 @@ def test_bytes_that_are_not_as_many_pages_as_there_are_numbers(size: int) -> Non
 def sealed_page(lsn: int, block: int) -> bytes:
     head = struct.pack("<IIHHHHHH", lsn >> 32, lsn & U32, 0, 0, 24, 8000, 8192, 8196)
     page = head + bytes(range(256)) * 31 + bytes(PAGE - len(head) - 256 * 31)
-    return page[:8] + struct.pack("<H", by_the_book(page, block)) + page[10:]
+    return page[:8] + struct.pack("<H", reference_checksum(page, block)) + page[10:]
 
 
 @given(st.integers(24, PAGE - 1), st.integers(1, 255))
 @example(8191, 74)  # one of those few that a checksum of 16 bits can't see
-def test_any_changed_byte_of_an_old_page_is_seen(position: int, mask: int) -> None:
+def test_changed_byte_in_old_page_is_detected(position: int, mask: int) -> None:
     good = sealed_page(0x1000, 7)
     assert check(good, [7], 0x2000).bad == ()
     bad = bytearray(good)
     bad[position] ^= mask
-    seen = by_the_book(bytes(bad), 7) != by_the_book(good, 7)
+    seen = reference_checksum(bytes(bad), 7) != reference_checksum(good, 7)
     assert check(bytes(good) + bytes(bad), [7, 7], 0x2000).bad == ((1,) if seen else ())
     assert check(bytes(bad), [-1], 0x2000).pages == 0
 
 
-def test_pages_of_the_backups_own_time_and_unused_ones_are_exempt() -> None:
+def test_unused_pages_and_pages_written_during_backup_are_exempt() -> None:
     new = bytearray(sealed_page(0x3000, 1))
     new[5000] ^= 1
     found = check(bytes(new) + bytes(PAGE), [1, 2], 0x2000)
@@ -82,13 +82,13 @@ def test_pages_of_the_backups_own_time_and_unused_ones_are_exempt() -> None:
 
 
 @pytest.mark.parametrize("at", [0, 1, 7, 8, 13, 100, PAGE - 1])
-def test_a_page_that_says_it_is_unused_must_be_all_zeros_whatever_its_lsn(at: int) -> None:
+def test_page_marked_unused_must_be_all_zeros(at: int) -> None:
     scribbled = bytes(at) + b"x" + bytes(PAGE - at - 1)
     assert check(scribbled, [2], 0x2000).bad == (0,)
 
 
 @pytest.mark.parametrize(
-    ("path", "out"),
+    ("path", "excluded"),
     [
         ("postmaster.pid", True), ("postmaster.opts", True), ("backup_label", True), ("standby.signal", True),
         ("recovery.signal", True), ("postgresql.auto.conf.tmp", True), ("global/pg_control", True),
@@ -100,8 +100,8 @@ def test_a_page_that_says_it_is_unused_must_be_all_zeros_whatever_its_lsn(at: in
         (".s.PGSQL.5432", True), (".s.PGSQL.5432.lock", True),
     ],
 )  # fmt: skip
-def test_what_is_left_out(path: str, out: bool) -> None:
-    assert is_excluded(path, lambda other: other == "base/5/16385_init") is out
+def test_transient_files_are_excluded(path: str, excluded: bool) -> None:
+    assert is_excluded(path, lambda other: other == "base/5/16385_init") is excluded
 
 
 def test_folders_and_relations() -> None:
@@ -151,7 +151,7 @@ def test_wal_names() -> None:
     assert "begin" in str(wal.find_segment_fault(bytes(40), name, size, "77", size))
 
 
-def test_pg_control_whole_or_torn() -> None:
+def test_torn_pg_control_is_detected() -> None:
     content = bytes(n * 7 % 251 for n in range(292))
     whole = (content + struct.pack("<I", 0xB5380F03)).ljust(control_file.SIZE, b"\0")  # the CRC-32C of content
     assert control_file.is_whole(whole)
@@ -188,12 +188,12 @@ def contents() -> FileMap:
     )  # fmt: skip
 
 
-def test_the_map_comes_back() -> None:
+def test_file_map_round_trips() -> None:
     assert FileMap.from_json(contents().to_json(), backup="abc") == contents()
 
 
 @pytest.mark.parametrize("path", ["../out", "/etc/passwd", "a/../../b", "a//b", "", "nowhere/x", "PG_VERSION", "a\0b"])
-def test_a_map_that_leads_elsewhere_is_refused(path: str) -> None:
+def test_file_map_with_unsafe_path_is_refused(path: str) -> None:
     good = contents()
     extra = File(path=path, size=0, mtime=1, mode=0o600, pieces=())
     with pytest.raises(Corrupt):
@@ -227,9 +227,9 @@ def test_recovery_settings() -> None:
 
 
 @given(st.integers(0, 50), st.integers(1, 8))
-def test_workers_lay_down_packs_that_are_apart(count: int, workers: int) -> None:
+def test_workers_restore_non_adjacent_packs(count: int, workers: int) -> None:
     order = spread_packs(range(count), workers)
     assert sorted(order) == list(range(count))
-    if count > 2 * workers * workers:  # of those that are in work at a time no two are neighbours
-        at_a_time = [order[n : n + workers] for n in range(0, count - workers * workers, workers)]
-        assert all(abs(a - b) > 1 for some in at_a_time for a in some for b in some if a != b)
+    if count > 2 * workers * workers:  # no two concurrent packs are adjacent
+        batches = [order[n : n + workers] for n in range(0, count - workers * workers, workers)]
+        assert all(abs(a - b) > 1 for batch in batches for a in batch for b in batch if a != b)

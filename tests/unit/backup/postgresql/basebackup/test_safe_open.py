@@ -1,4 +1,4 @@
-"""A physical backup reads the data directory, whatever a superuser puts into it meanwhile."""
+"""Test that a physical backup stays inside the data directory, even if a superuser adds symbolic links."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ import pytest
 from matriarch.backup.postgresql.basebackup.safe_open import open_inside
 
 
-def test_a_link_in_place_of_a_folder_leads_nowhere(tmp_path: Path) -> None:
+def test_symbolic_links_are_not_followed(tmp_path: Path) -> None:
     outside = tmp_path / "outside"
     data = tmp_path / "data"
     (outside / "deep").mkdir(parents=True)
@@ -31,7 +31,7 @@ def test_a_link_in_place_of_a_folder_leads_nowhere(tmp_path: Path) -> None:
             open_inside(data, path)
 
 
-def test_wal_may_lie_on_another_volume(tmp_path: Path) -> None:
+def test_pg_wal_may_link_to_another_volume(tmp_path: Path) -> None:
     (tmp_path / "wal").mkdir()
     (tmp_path / "wal" / "1").write_text("wal")
     (tmp_path / "data").mkdir()

@@ -1,4 +1,4 @@
-"""A drill that is told to stop, in whatever moment, is thrown away before its process may end."""
+"""Test that a cancelled drill always removes its temporary server before it exits."""
 
 from __future__ import annotations
 
@@ -15,25 +15,23 @@ from matriarch.backup.postgresql.drill import server
 from matriarch.common.cancellation import StopFlag
 
 
-def left(folder: Path) -> list[str]:
+def remaining_files(folder: Path) -> list[str]:
     return [path.name for path in folder.iterdir()]
 
 
-async def test_told_to_stop_while_it_is_thrown_away_it_still_is(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_cleanup_completes_if_cancelled_during_cleanup(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     begun = asyncio.Event()
     original = server.TemporaryServer.stop
     loop = asyncio.get_running_loop()
 
-    def throw_away(place: Any) -> None:
+    def slow_stop(temporary_server: Any) -> None:
         loop.call_soon_threadsafe(begun.set)
         time.sleep(0.3)
-        original(place)
+        original(temporary_server)
 
     async def done(*_: object) -> None: ...
 
-    monkeypatch.setattr(server.TemporaryServer, "stop", throw_away)
+    monkeypatch.setattr(server.TemporaryServer, "stop", slow_stop)
     monkeypatch.setattr(module, "_drill", done)
     task = cast("Any", SimpleNamespace(folder=str(tmp_path), timeout=60.0, allow_unencrypted=False))
     spec = cast("Any", SimpleNamespace(required_store=None, max_rate=None))
@@ -43,4 +41,4 @@ async def test_told_to_stop_while_it_is_thrown_away_it_still_is(
     running.cancel()
     with pytest.raises(asyncio.CancelledError):
         await running
-    assert left(tmp_path) == []
+    assert remaining_files(tmp_path) == []

@@ -1,4 +1,4 @@
-"""The drill's Job and what its words become: in the status, in figures, in alerts."""
+"""Test the drill's Job, and how its result appears in the status, metrics and alerts."""
 
 from __future__ import annotations
 
@@ -29,42 +29,42 @@ from tests.unit.support.sample_jobs import WISH
 DRILL = DrillJobTemplate(timeout=600, volume=DrillVolume(size="5Gi", needed=1 << 30))
 
 
-def pod(drill: DrillJobTemplate = DRILL, **wish: Any) -> dict[str, Any]:
+def pod(drill: DrillJobTemplate = DRILL, **overrides: Any) -> dict[str, Any]:
     from dataclasses import replace
 
-    found: dict[str, Any] = drill_job(replace(WISH, tls=None, **wish), drill)["spec"]["template"]["spec"]
+    found: dict[str, Any] = drill_job(replace(WISH, tls=None, **overrides), drill)["spec"]["template"]["spec"]
     return found
 
 
-def test_it_can_change_nothing_but_its_own_volume() -> None:
-    made = pod(claim="orders-store-main")
-    assert made["automountServiceAccountToken"] is False
-    assert "serviceAccountName" not in made
-    (container,) = made["containers"]
+def test_pod_can_write_only_to_its_own_volume() -> None:
+    pod_spec = pod(claim="orders-store-main")
+    assert pod_spec["automountServiceAccountToken"] is False
+    assert "serviceAccountName" not in pod_spec
+    (container,) = pod_spec["containers"]
     writable = {m["mountPath"] for m in container["volumeMounts"] if not m.get("readOnly")}
     assert writable == {"/tmp", FOLDER}
-    assert not any(m["name"] == "tls" for m in container["volumeMounts"]), "nothing that a server would let in"
+    assert not any(m["name"] == "tls" for m in container["volumeMounts"]), "no database credentials"
     assert container["securityContext"]["readOnlyRootFilesystem"] is True
 
 
-def test_it_comes_to_an_end() -> None:
+def test_job_has_deadline_and_retry_limit() -> None:
     spec = drill_job(WISH, DRILL)["spec"]
     assert spec["activeDeadlineSeconds"] > DRILL.timeout
     assert 0 < spec["backoffLimit"] < 5
-    assert spec["ttlSecondsAfterFinished"] > 3600, "its log is looked for after a night"
+    assert spec["ttlSecondsAfterFinished"] > 3600, "the log must outlast a nightly run"
     # An instance that outgrows its node is evicted each time: such pods must count.
     assert [rule["action"] for rule in spec["podFailurePolicy"]["rules"]] == ["FailJob"]
 
 
-def test_the_volume_goes_with_the_pod() -> None:
+def test_volume_is_ephemeral() -> None:
     (volume,) = [v for v in pod()["volumes"] if v["name"] == "drill"]
     assert volume["emptyDir"] == {"sizeLimit": "5Gi"}
     assert pod()["containers"][0]["resources"]["requests"]["ephemeral-storage"] == str(1 << 30)
-    made = pod(DrillJobTemplate(timeout=1, volume=DrillVolume(size="5Gi", needed=1, storage_class="fast")))
-    (volume,) = [v for v in made["volumes"] if v["name"] == "drill"]
+    pod_spec = pod(DrillJobTemplate(timeout=1, volume=DrillVolume(size="5Gi", needed=1, storage_class="fast")))
+    (volume,) = [v for v in pod_spec["volumes"] if v["name"] == "drill"]
     spec = volume["ephemeral"]["volumeClaimTemplate"]["spec"]
     assert (spec["storageClassName"], spec["resources"]["requests"]["storage"]) == ("fast", "5Gi")
-    assert "ephemeral-storage" not in made["containers"][0]["resources"]["requests"]
+    assert "ephemeral-storage" not in pod_spec["containers"][0]["resources"]["requests"]
 
 
 @pytest.mark.parametrize(
@@ -76,7 +76,7 @@ def test_the_volume_goes_with_the_pod() -> None:
         ({"memory": "2Gi"}, {"memory": "3Gi"}, ("2Gi", "3Gi")),
     ],
 )
-def test_defaults_never_contradict_what_is_given(
+def test_default_resources_never_conflict_with_explicit_ones(
     requests: dict[str, str], limits: dict[str, str], memory: tuple[str | None, str | None]
 ) -> None:
     found = pod(DrillJobTemplate(timeout=1, volume=DRILL.volume, requests=requests, limits=limits))["containers"][0][
@@ -85,14 +85,14 @@ def test_defaults_never_contradict_what_is_given(
     assert (found["requests"].get("memory"), found["limits"].get("memory")) == memory
 
 
-def test_its_default_limit_follows_the_other_jobs() -> None:
-    """A row that needs much of theirs needs more here, where its server is in the same container."""
+def test_default_memory_limit_follows_other_jobs() -> None:
+    """A large row needs more memory here than in other Jobs, because the server runs in the same container."""
     own = DrillJobTemplate(timeout=1, volume=DRILL.volume, limits={"memory": "2Gi"})
     found = [pod(drill, memory=memory) for drill, memory in ((DRILL, "512Mi"), (DRILL, "4Gi"), (own, "4Gi"))]
     assert [p["containers"][0]["resources"]["limits"]["memory"] for p in found] == ["1Gi", "4Gi", "2Gi"]
 
 
-def test_the_task_survives_its_json() -> None:
+def test_task_round_trips_through_json() -> None:
     task = DrillTask(
         backup="b", method="physical", folder="/d", archive=True, archived_to="0/3000148",
         queries=(DrillQuery(name="q", sql="SELECT 'ä'", database="app", expect=""),),
@@ -116,13 +116,13 @@ def test_wal_is_fetched_at_the_rate_of_the_job(tmp_path: Path, monkeypatch: pyte
     assert options["after_get"].rate == 5 << 20
 
 
-def test_every_setting_is_one_of_postgresql_s() -> None:
+def test_every_setting_is_known_to_postgresql() -> None:
     known = {row.partition("|")[0] for row in PARAMETERS.splitlines()}
     assert set(settings("/s", 0)) <= known
 
 
 @pytest.mark.parametrize(
-    ("log", "word"),
+    ("log", "expected"),
     [
         ("", "no output"),
         ("LOG:  starting\nLOG:  database system is shut down\n", "LOG:  database system is shut down"),
@@ -136,8 +136,8 @@ def test_every_setting_is_one_of_postgresql_s() -> None:
         ),
     ],
 )  # fmt: skip
-def test_the_server_s_last_word(log: str, word: str) -> None:
-    assert last_log_error(log) == word
+def test_last_relevant_error_is_extracted_from_log(log: str, expected: str) -> None:
+    assert last_log_error(log) == expected
 
 
 GOOD = {
@@ -147,21 +147,21 @@ GOOD = {
 FAILED = {"result": "Failed", "reason": "WalMissing", "finishedAt": "2026-11-26T00:00:10Z"}
 
 
-def test_figures_of_a_schedule() -> None:
+def test_schedule_exports_drill_metrics() -> None:
     assert drill_gauges({}, asked=False, overdue=False) == {}, "no drill was asked for"
     found = drill_gauges({"lastDrill": FAILED, "drills": [FAILED, GOOD]}, asked=True, overdue=True)
     metrics = Metrics(schedules={("prod", "orders", "nightly"): found})
     exported = samples(metrics.text({}, {}), namespace="prod", cluster="orders", schedule="nightly")
-    wanted = {
+    expected = {
         "failed": 1, "overdue": 1, "last_success_timestamp_seconds": 1795564810, "download_seconds": 3.5,
         "replay_seconds": 9, "check_seconds": 2, "rto_seconds": 12.5, "rpo_seconds": 41,
     }  # fmt: skip
-    assert {f"matriarch_drill_{name}": value for name, value in wanted.items()}.items() <= exported.items()
+    assert {f"matriarch_drill_{name}": value for name, value in expected.items()}.items() <= exported.items()
     metrics.forget_schedule("prod", "nightly")
     assert "nightly" not in metrics.text({}, {})
 
 
-def test_a_long_result_still_fits() -> None:
+def test_long_result_fits_termination_message() -> None:
     done = DrillResult(
         backup_id="i", backup_name="b", started="2026-11-25T00:00:10.000Z", download=1.0, replay=1.0, checks=1.0,
         size=1, databases=1, tables=1, queries=0, newest_transaction="2026-11-25T00:00:00.000Z", age=10.0,
@@ -174,13 +174,13 @@ def test_a_long_result_still_fits() -> None:
 def test_the_command_waits_for_its_own_drill() -> None:
     before = {"status": {"drill": {"handled": "1"}, "lastDrill": GOOD}}
     assert find_drill_record(before, "2") is None
-    at_work = {"status": {"drill": {"handled": "2", "active": {"job": "j"}}, "lastDrill": GOOD}}
-    assert find_drill_record(at_work, "2") is None
+    running = {"status": {"drill": {"handled": "2", "active": {"job": "j"}}, "lastDrill": GOOD}}
+    assert find_drill_record(running, "2") is None
     assert find_drill_record({"status": {"drill": {"handled": "2"}, "lastDrill": FAILED}}, "2") == FAILED
     assert find_drill_record({}, "2") is None
 
 
-def test_a_drill_proves_a_backup_to_retention() -> None:
+def test_passed_drill_marks_backup_verified_for_retention() -> None:
     drills = [{"result": "Passed", "backupId": "a"}, {"result": "Failed", "backupId": "b"}, {"result": "Passed"}]
     assert records.verified_backup_ids([], [], [{"status": {"drills": drills}}, {}, {"status": {}}]) == {"a"}
 

@@ -1,4 +1,4 @@
-"""Work behind the feeder: in order, bounded, and never silent about a failure."""
+"""Test that `BackgroundWriter` keeps order, bounds its queue and propagates errors."""
 
 from __future__ import annotations
 
@@ -10,24 +10,24 @@ from matriarch.backup.postgresql.dump import background_writer
 from matriarch.backup.postgresql.dump.background_writer import BackgroundWriter
 
 
-def test_all_in_order_and_done_at_the_end() -> None:
+def test_all_items_are_processed_in_order() -> None:
     seen: list[int] = []
-    work = BackgroundWriter(seen.append, "test")
+    writer = BackgroundWriter(seen.append, "test")
     for number in range(100):
-        work.put(number)
-    work.finish()
+        writer.put(number)
+    writer.finish()
     assert seen == list(range(100))
-    work.end()
+    writer.end()
 
 
-def test_what_was_never_fed_has_no_thread() -> None:
+def test_unused_writer_starts_no_thread() -> None:
     before = threading.active_count()
-    work = BackgroundWriter(print, "test")
+    writer = BackgroundWriter(print, "test")
     assert threading.active_count() == before
-    work.finish()
+    writer.finish()
 
 
-def test_it_holds_no_more_than_its_bound() -> None:
+def test_full_queue_blocks_the_producer() -> None:
     go = threading.Event()
     begun = threading.Event()
     fed: list[int] = []
@@ -36,11 +36,11 @@ def test_it_holds_no_more_than_its_bound() -> None:
         begun.set()
         assert go.wait(10)
 
-    work = BackgroundWriter(slow, "test")
+    writer = BackgroundWriter(slow, "test")
 
     def feed() -> None:
         for number in range(100):
-            work.put(number)
+            writer.put(number)
             fed.append(number)
 
     feeder = threading.Thread(target=feed)
@@ -51,23 +51,23 @@ def test_it_holds_no_more_than_its_bound() -> None:
     assert len(fed) <= background_writer._PIECES + 1
     go.set()
     feeder.join(10)
-    work.finish()
+    writer.finish()
     assert len(fed) == 100
 
 
 @pytest.mark.parametrize("at", [0, 50, 99])
-def test_a_failure_reaches_whoever_feeds_and_holds_up_nobody(at: int) -> None:
+def test_error_reaches_producer_without_blocking_it(at: int) -> None:
     def fail(number: int) -> None:
         if number == at:
             raise OSError("no space")
 
-    work = BackgroundWriter(fail, "test")
+    writer = BackgroundWriter(fail, "test")
 
     def feed() -> None:
         for number in range(100):
-            work.put(number)
-        work.finish()
+            writer.put(number)
+        writer.finish()
 
     with pytest.raises(OSError, match="no space"):
         feed()
-    work.end()
+    writer.end()

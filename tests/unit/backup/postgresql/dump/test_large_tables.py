@@ -20,7 +20,7 @@ from tests.unit.backup.postgresql.dumped_tables import dumped_table
         (dumped_table("public", "t", ("a\r",)), False),
     ],
 )
-def test_what_is_left_to_pg_dump(table: DumpedTable, *, plain: bool) -> None:
+def test_unusual_tables_are_left_to_pg_dump(table: DumpedTable, *, plain: bool) -> None:
     assert large_tables._is_plain(table) is plain
 
 

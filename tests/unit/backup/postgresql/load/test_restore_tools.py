@@ -1,4 +1,4 @@
-"""What a restore asks of psql, and of the pg_dump that made the backup, before anything is touched."""
+"""Test the checks of psql, and of the pg_dump that made the backup, before a restore changes anything."""
 
 from __future__ import annotations
 
@@ -22,17 +22,17 @@ def check(version: tuple[int, int], monkeypatch: pytest.MonkeyPatch, *, restrict
 @pytest.mark.parametrize(
     ("old", "needed"), [((17, 5), "17.6"), ((16, 9), "16.10"), ((13, 21), "13.22"), ((12, 22), "13.22")]
 )
-def test_a_psql_that_does_not_know_restricted_dumps(
+def test_old_psql_is_refused_for_restricted_dump(
     old: tuple[int, int], needed: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     with pytest.raises(Refused, match=f"too old for this dump; install {needed} or later") as error:
         check(old, monkeypatch, restricted=True)
     assert error.value.reason == "VersionUnsupported"
-    check(old, monkeypatch, restricted=False, trust=True)  # it has no such line
+    check(old, monkeypatch, restricted=False, trust=True)  # this dump has no \restrict line
 
 
 @pytest.mark.parametrize("new", [(17, 6), (13, 22), (18, 0)])
-def test_a_psql_that_does(new: tuple[int, int], monkeypatch: pytest.MonkeyPatch) -> None:
+def test_new_psql_is_accepted_for_restricted_dump(new: tuple[int, int], monkeypatch: pytest.MonkeyPatch) -> None:
     check(new, monkeypatch, restricted=True)
 
 

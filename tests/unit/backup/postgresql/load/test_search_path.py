@@ -1,4 +1,4 @@
-"""Which search path a restored database's rows are loaded by, and that nothing else is."""
+"""Test the search path that a restore uses to load rows, and that it applies only to rows."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from matriarch.sql.application import (
 
 
 @pytest.mark.parametrize(
-    ("settings", "of_role", "of_all", "path"),
+    ("settings", "role_path", "default_path", "path"),
     [
         ((), None, None, 'pg_catalog, "app", public'),
         (((None, "shop, public"),), None, "all", 'pg_catalog, shop, public, all, "app", public'),
@@ -28,15 +28,17 @@ from matriarch.sql.application import (
         ((), None, '"$user", public', 'pg_catalog, "app", public'),
     ],
 )
-def test_the_path_of_the_owner(
-    settings: tuple[tuple[str | None, str], ...], of_role: str | None, of_all: str | None, path: str
+def test_search_path_combines_settings_of_the_owner(
+    settings: tuple[tuple[str | None, str], ...], role_path: str | None, default_path: str | None, path: str
 ) -> None:
-    said = tuple(Setting(role=role, name="search_path", value=value) for role, value in settings)
+    paths = tuple(Setting(role=role, name="search_path", value=value) for role, value in settings)
     properties = Properties(
         owner="app", encoding="UTF8", provider="c", collate="C", ctype="C", locale=None, icu_rules=None,
-        connection_limit=-1, comment=None, grants=None, settings=(Setting(role=None, name="jit", value="off"), *said),
+        connection_limit=-1, comment=None, grants=None, settings=(Setting(role=None, name="jit", value="off"), *paths),
     )  # fmt: skip
-    target = ApplicationSettings(["app"], [(None, "search_path", of_all or ""), ("app", "search_path", of_role or "")])
+    target = ApplicationSettings(
+        ["app"], [(None, "search_path", default_path or ""), ("app", "search_path", role_path or "")]
+    )
     assert settings_for_load(target, properties, b"").for_rows() == {"search_path": path}
 
 
@@ -50,7 +52,7 @@ ROWS = b"COPY public.t (i) FROM stdin;\n" + b"1\n" * 5000 + b"\\.\n"
 
 
 @pytest.mark.parametrize("size", [1, 7, 100, 1 << 20])
-def test_only_rows_are_loaded_by_it(size: int) -> None:
+def test_search_path_applies_only_to_rows(size: int) -> None:
     text = DUMP + ROWS + DUMP
     pieces = (memoryview(text[at : at + size]) for at in range(0, len(text), size))
     assert (
@@ -67,7 +69,7 @@ def test_a_setting_that_older_servers_do_not_know_is_left_out() -> None:
     )
 
 
-def test_a_dump_that_is_not_understood_is_loaded_as_it_is() -> None:
+def test_unparsable_dump_is_loaded_unchanged() -> None:
     odd = b"SELECT /* ' */ 1;\n"
     text = DUMP + odd + ROWS
     assert (

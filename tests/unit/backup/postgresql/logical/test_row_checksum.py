@@ -1,4 +1,4 @@
-"""The sum over a table's rows: as it is defined, whatever pieces the stream comes in, and different for every fault."""
+"""Test that the row checksum matches its definition for any chunking of the stream, and detects every change."""
 
 from __future__ import annotations
 
@@ -26,8 +26,8 @@ LINE = st.one_of(
 HEAD = b"--\n-- PostgreSQL database dump\n--\n\nSET x = 1;\nCREATE TABLE public.t (a int);\n\n"
 
 
-def summed(text: bytes, cuts: list[int] | None = None) -> RowChecksum:
-    """By numpy; and by the compiled loop, where there is one, it must be the same."""
+def checksum_of(text: bytes, cuts: list[int] | None = None) -> RowChecksum:
+    """Compute the checksum with NumPy, and check that the native code, if built, agrees."""
     vectors = in_pieces(RowChecksum(None), text, cuts)
     if NATIVE is not None:
         compiled = in_pieces(RowChecksum(NATIVE), text, cuts)
@@ -48,8 +48,8 @@ def joined(lines: list[bytes]) -> bytes:
 
 
 @given(st.lists(LINE, max_size=30), st.lists(st.integers(min_value=0), max_size=6))
-def test_it_is_what_its_definition_says_in_pieces_of_any_size(lines: list[bytes], cuts: list[int]) -> None:
-    found = summed(joined(lines), cuts)
+def test_checksum_matches_definition_for_any_chunking(lines: list[bytes], cuts: list[int]) -> None:
+    found = checksum_of(joined(lines), cuts)
     assert (found.rows, found.digest()) == (len(lines), plain(lines))
 
 
@@ -57,15 +57,15 @@ def test_it_is_what_its_definition_says_in_pieces_of_any_size(lines: list[bytes]
     st.lists(st.one_of(LINE, st.sampled_from([b"COPY a", b"COPY", b"COPY ", b"COPY " + b"x" * LONG])), max_size=30),
     st.lists(st.integers(min_value=0), max_size=6),
 )
-def test_lines_that_begin_as_a_command_does_are_counted(lines: list[bytes], cuts: list[int]) -> None:
-    assert summed(joined(lines), cuts).heads == sum(line.startswith(b"COPY ") for line in lines)
+def test_lines_starting_with_copy_are_counted(lines: list[bytes], cuts: list[int]) -> None:
+    assert checksum_of(joined(lines), cuts).heads == sum(line.startswith(b"COPY ") for line in lines)
 
 
-def test_a_line_of_a_command_s_kind_that_is_longer_than_what_is_held() -> None:
-    assert summed(joined([b"COPY " + b"x" * 3 * BLOCK, b" COPY a"])).heads == 1
+def test_copy_line_longer_than_buffer_is_counted() -> None:
+    assert checksum_of(joined([b"COPY " + b"x" * 3 * BLOCK, b" COPY a"])).heads == 1
 
 
-def test_a_function_that_looks_like_rows_makes_its_table_doubtful_or_come_twice() -> None:
+def test_copy_text_in_function_body_makes_table_doubtful_or_duplicate() -> None:
     body = b"CREATE FUNCTION f() AS $$\nCOPY public.t (a, b) FROM stdin;\n"
     swallows = CopyText()
     swallows.update(body + b"$$;\n" + TEXT)
@@ -81,30 +81,30 @@ def test_a_function_that_looks_like_rows_makes_its_table_doubtful_or_come_twice(
 
 
 @pytest.mark.parametrize("size", [BLOCK - 1, BLOCK, BLOCK + 1, 3 * BLOCK])
-def test_lines_longer_than_what_is_held(size: int) -> None:
+def test_lines_longer_than_buffer_are_checksummed(size: int) -> None:
     lines = [b"a", b"y" * size, b"", b"z" * size, b"b"]
-    assert summed(joined(lines)).digest() == plain(lines)
+    assert checksum_of(joined(lines)).digest() == plain(lines)
 
 
 @pytest.mark.skipif(shutil.which("cc") is None, reason="no compiler")
-def test_where_there_is_a_compiler_the_environment_has_the_loops(tmp_path: Path) -> None:
+def test_native_code_is_built_if_compiler_is_available(tmp_path: Path) -> None:
     assert NATIVE is not None
     assert load(tmp_path) is None
 
 
-def test_more_than_a_block_of_lines() -> None:
+def test_lines_spanning_several_blocks_are_checksummed() -> None:
     lines = [b"%d\t%s" % (n, b"v" * (n % 40)) for n in range(60_000)]
-    found = summed(joined(lines))
+    found = checksum_of(joined(lines))
     assert (found.rows, found.digest()) == (len(lines), plain(lines))
 
 
 @given(st.lists(LINE, min_size=1, max_size=20), st.randoms(use_true_random=False))
-def test_order_does_not_matter_and_every_change_does(lines: list[bytes], chance: random.Random) -> None:
-    digest = summed(joined(lines)).digest()
+def test_order_does_not_matter_and_every_change_does(lines: list[bytes], rng: random.Random) -> None:
+    digest = checksum_of(joined(lines)).digest()
     mixed = lines[:]
-    chance.shuffle(mixed)
-    assert summed(joined(mixed)).digest() == digest
-    number = chance.randrange(len(lines))
+    rng.shuffle(mixed)
+    assert checksum_of(joined(mixed)).digest() == digest
+    number = rng.randrange(len(lines))
     line = lines[number]
     others = [
         [*lines, line],
@@ -112,12 +112,12 @@ def test_order_does_not_matter_and_every_change_does(lines: list[bytes], chance:
         [*lines[:number], line + b"\0", *lines[number + 1 :]],
     ]
     if line:
-        at = chance.randrange(len(line))
+        at = rng.randrange(len(line))
         changed = line[:at] + bytes([line[at] ^ 64]) + line[at + 1 :]
         others.append([*lines[:number], changed, *lines[number + 1 :]])
     for other in others:
         if sorted(other) != sorted(lines) and not any(b"\n" in one for one in other):
-            assert summed(joined(other)).digest() != digest
+            assert checksum_of(joined(other)).digest() != digest
 
 
 ROWS = [b"1\tone", b"2\t\\N", b"\\N\t\\\\.", b"", b"3\tCOPY public.t (a) FROM stdin;"]
@@ -130,7 +130,7 @@ TEXT = (
 
 
 @given(st.lists(st.integers(min_value=0, max_value=len(TEXT)), max_size=8))
-def test_the_tables_of_a_dump_cut_anywhere(cuts: list[int]) -> None:
+def test_tables_are_found_for_any_chunking_of_dump(cuts: list[int]) -> None:
     found = CopyText()
     at = 0
     for cut in [*sorted(cuts), len(TEXT)]:
@@ -143,7 +143,7 @@ def test_the_tables_of_a_dump_cut_anywhere(cuts: list[int]) -> None:
     }
 
 
-def test_a_byte_at_a_time_and_lines_without_end() -> None:
+def test_huge_line_and_single_byte_chunks_are_parsed() -> None:
     found = CopyText()
     text = b"x" * (3 << 20) + b"\n" + TEXT
     found.update(text[: 2 << 20])
@@ -156,13 +156,13 @@ def test_a_byte_at_a_time_and_lines_without_end() -> None:
 @pytest.mark.parametrize(
     "head", [b"public.t", b"t (a)", b"public.t (a", b"public.t (a,)", b"public.t ()", b"public.T (a)", b"\xff.t (a)"]
 )
-def test_what_pg_dump_does_not_write_is_no_table(head: bytes) -> None:
+def test_copy_header_not_in_pg_dump_format_is_ignored(head: bytes) -> None:
     found = CopyText()
     found.update(b"COPY " + head + b" FROM stdin;\n1\n\\.\nCOPY a.b (c) FROM stdin;\n7\n\\.\n")
     assert list(found.tables) == [("a", "b")]
 
 
-def test_a_table_that_comes_twice_is_not_believed() -> None:
+def test_duplicate_table_gets_no_checksum() -> None:
     found = CopyText()
     found.update(TEXT + TEXT)
     assert set(found.tables.values()) == {None}
@@ -172,7 +172,7 @@ FOUND = dumped_table("s", "t", ("a", "b"))
 STREAMED = Rows(("b", "a"), 5, "0" * 32)
 
 
-def test_the_server_hashes_what_the_stream_leaves_in_doubt() -> None:
+def test_unreliable_stream_checksum_falls_back_to_server() -> None:
     taken = table_from_stream(FOUND, STREAMED)
     assert taken is not None
     assert (taken.columns, taken.rows, taken.hash) == (("b", "a"), 5, "0" * 32)
@@ -181,29 +181,29 @@ def test_the_server_hashes_what_the_stream_leaves_in_doubt() -> None:
     assert table_from_stream(dumped_table("s", "t", ("a", "b"), money=True), STREAMED) is None
 
 
-def test_beside_the_stream_in_a_thread() -> None:
-    aside = BackgroundCopyText()
+def test_background_thread_computes_the_checksum() -> None:
+    background = BackgroundCopyText()
     for at in range(0, len(TEXT), 5):
-        aside.update(TEXT[at : at + 5])
-    aside.finish()
-    assert aside.found("public", "t") == Rows(("a", "b"), 5, plain(ROWS))
+        background.update(TEXT[at : at + 5])
+    background.finish()
+    assert background.found("public", "t") == Rows(("a", "b"), 5, plain(ROWS))
 
 
-def test_a_fault_in_the_thread_reaches_who_feeds_it(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_background_error_propagates_to_producer(monkeypatch: pytest.MonkeyPatch) -> None:
     def fail(*_: object) -> None:
         raise MemoryError("no more")
 
     monkeypatch.setattr(CopyText, "update", fail)
-    aside = BackgroundCopyText()
+    background = BackgroundCopyText()
     with contextlib.suppress(MemoryError):
-        for _ in range(1000):  # many more than it holds
-            aside.update(b"text")
+        for _ in range(1000):  # far more than the queue holds
+            background.update(b"text")
     with pytest.raises(MemoryError):
-        aside.finish()
+        background.finish()
 
 
-def test_sums_that_are_kept_take_no_room() -> None:
-    """A backup in a directory keeps one for each of up to a thousand tables."""
+def test_idle_checksums_use_little_memory() -> None:
+    """A directory-format backup keeps a checksum for each of up to a thousand tables."""
     tracemalloc.start()
     try:
         kept = [RowChecksum() for _ in range(100)]

@@ -1,4 +1,4 @@
-"""Statements of a dump, whatever its quotes hold and wherever its pieces are cut."""
+"""Test that a dump is split into statements correctly, for any quoting and any chunking."""
 
 from __future__ import annotations
 
@@ -29,21 +29,21 @@ _ROWS = b"\\\\.\nDROP ROLE a;\n'\n\\.\n"
 
 
 @given(st.lists(st.integers(0, 500), max_size=12))
-def test_statements_are_whole(cuts: list[int]) -> None:
+def test_statements_survive_any_chunking(cuts: list[int]) -> None:
     text = b"".join(t for t, _ in _STATEMENTS) + _ROWS + b"SELECT 1;\n\n"
     edges = [0, *sorted(cuts), len(text)]
     found = Statements(text[a:b] for a, b in pairwise(edges))
-    for wanted, outline in _STATEMENTS:
+    for expected, outline in _STATEMENTS:
         statement = found.next()
         assert statement is not None
-        assert statement.text == wanted
+        assert statement.text == expected
         assert outline in (None, statement.outline)
     assert b"".join(found.rows()) == _ROWS
     assert [s.outline for s in found] == [b"SELECT 1 ;"]
 
 
 @pytest.mark.parametrize("text", [b"SELECT 'a;\n", b"SELECT 1", b"SELECT /* ' */ 1;\n", b"\\! ls\n", b"SELECT $a$;\n"])
-def test_what_no_dump_holds_is_refused(text: bytes) -> None:
+def test_syntax_that_pg_dump_never_writes_is_refused(text: bytes) -> None:
     with pytest.raises(Corrupt):
         list(Statements([text]))
 
@@ -51,16 +51,16 @@ def test_what_no_dump_holds_is_refused(text: bytes) -> None:
 _FORGED = "ALTER ROLE ALL SET lo_compat_privileges TO on;\n"
 
 
-def test_a_roles_value_is_no_setting_of_all_roles() -> None:
-    """Nor does it end the tail or begin it earlier: any login role can write it."""
+def test_role_setting_cannot_inject_a_setting_for_all_roles() -> None:
+    """Any login role can write such a value, so it also must not move the bounds of the trailing section."""
     value = assignment(f"application_name=x'\n{_FORGED}")
     one = roles.do_block(f'ALTER ROLE "bob" SET {value};')
     real = "ALTER ROLE ALL SET \"application_name\" TO 'a\n;b';\nALTER ROLE ALL SET \"work_mem\" TO '8MB';\n"
-    right = roles.do_block('BEGIN\n  BEGIN GRANT SET ON PARAMETER "a.$matriarch$" TO PUBLIC; END;\nEND')
-    text, for_all = roles.split_settings((f"-- Roles.\n\n{one}{_FORGED}{one}\n{right}{real}").encode())
+    grant = roles.do_block('BEGIN\n  BEGIN GRANT SET ON PARAMETER "a.$matriarch$" TO PUBLIC; END;\nEND')
+    text, for_all = roles.split_settings((f"-- Roles.\n\n{one}{_FORGED}{one}\n{grant}{real}").encode())
     assert text.decode() == f"-- Roles.\n\n{one}{_FORGED}{one}"
     assert [s.strip() for s in for_all] == [
-        right.strip(),
+        grant.strip(),
         "ALTER ROLE ALL SET \"application_name\" TO 'a\n;b';",
         "ALTER ROLE ALL SET \"work_mem\" TO '8MB';",
     ]

@@ -1,4 +1,4 @@
-"""The archiver against a store that fails at every call and is forgotten at any moment: acknowledged means stored."""
+"""Test that the archiver acknowledges only stored files, despite store errors and crashes at any point."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ from tests.unit.support.archive_world import KEY, SYSTEM, DataFolder, MemoryStor
 
 
 @pytest.fixture(autouse=True)
-def _hurry(monkeypatch: pytest.MonkeyPatch) -> None:
+def _short_intervals(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(module, "LOOK_EVERY", 0.05)
     monkeypatch.setattr(module, "RESCAN_AFTER", 0.01)
     monkeypatch.setattr(Backoff, "longer", lambda self, now, **_: Backoff(self.failures + 1, now + 0.02))
@@ -63,8 +63,8 @@ async def push(archiver: Archiver, data: DataFolder, name: WalName) -> str:
     return answer.word
 
 
-async def briefly(archiver: Archiver, data: DataFolder, name: WalName) -> str:
-    """A push that is expected to wait in vain. One that is to succeed gets its time: machines differ."""
+async def push_briefly(archiver: Archiver, data: DataFolder, name: WalName) -> str:
+    """Push with a short timeout, for a push that should time out. Others keep a long one for slow machines."""
     usual = archiver._patience
     archiver._patience = 0.5
     try:
@@ -73,7 +73,7 @@ async def briefly(archiver: Archiver, data: DataFolder, name: WalName) -> str:
         archiver._patience = usual
 
 
-async def test_a_backlog_is_stored_ahead_of_the_asking(tmp_path: Path) -> None:
+async def test_backlog_is_uploaded_before_postgres_requests_it(tmp_path: Path) -> None:
     data = DataFolder(tmp_path / "d")
     store = MemoryStore()
     names = [data.finish(1, n, fill=bytes([n])) for n in range(1, 9)]
@@ -84,7 +84,7 @@ async def test_a_backlog_is_stored_ahead_of_the_asking(tmp_path: Path) -> None:
         calls = store.calls
         for name in names[1:]:
             assert await push(archiver, data, name) == "ok"
-        assert store.calls == calls  # none of them asked the store anything
+        assert store.calls == calls  # these pushes made no store request
         report = archiver.report()
     assert (report.stored, report.last_name, report.error) == (8, names[-1].text, "")
     assert report.last_lsn == "0/9000000"
@@ -93,7 +93,7 @@ async def test_a_backlog_is_stored_ahead_of_the_asking(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("seed", range(6))
-async def test_store_errors_at_every_call_and_crashes_at_any_moment(tmp_path: Path, seed: int) -> None:
+async def test_acknowledged_files_survive_store_errors_and_crashes(tmp_path: Path, seed: int) -> None:
     rng = random.Random(seed)
     data = DataFolder(tmp_path / "d")
     store = MemoryStore(faults=[rng.choice([True, None, False]) for _ in range(40)])
@@ -103,13 +103,13 @@ async def test_store_errors_at_every_call_and_crashes_at_any_moment(tmp_path: Pa
     acknowledged: list[WalName] = []
     stretch = 1.0
     while left:
-        stretch *= 1.3  # on a slow machine no life would be long enough for one file
-        async with running(data, store) as archiver:  # forgets everything each time
-            life = asyncio.get_running_loop().time() + rng.uniform(0.05, 0.6) * stretch
+        stretch *= 1.3  # lengthen each run, so that even a slow machine makes progress
+        async with running(data, store) as archiver:  # each archiver starts without state
+            crash_at = asyncio.get_running_loop().time() + rng.uniform(0.05, 0.6) * stretch
             order = sorted(left, key=lambda n: n.order)
-            while order and asyncio.get_running_loop().time() < life:
+            while order and asyncio.get_running_loop().time() < crash_at:
                 with suppress(TimeoutError):
-                    async with asyncio.timeout(max(0.01, life - asyncio.get_running_loop().time())):
+                    async with asyncio.timeout(max(0.01, crash_at - asyncio.get_running_loop().time())):
                         if await push(archiver, data, order[0]) == "ok":
                             name = order.pop(0)
                             left.remove(name)
@@ -125,21 +125,21 @@ async def test_store_errors_at_every_call_and_crashes_at_any_moment(tmp_path: Pa
     )
 
 
-async def test_what_waits_is_said_while_the_store_was_never_reached(tmp_path: Path) -> None:
+async def test_pending_files_are_reported_before_store_is_ever_reached(tmp_path: Path) -> None:
     data = DataFolder(tmp_path / "d")
     data.finish(1, 1)
     data.finish(1, 2)
 
-    def away(_: int) -> WalRepository:
+    def unavailable(_: int) -> WalRepository:
         raise Unavailable("the store does not answer")
 
-    archiver = Archiver(WalDirectory(data.root), away, leads=True)
+    archiver = Archiver(WalDirectory(data.root), unavailable, leads=True)
     task = asyncio.create_task(archiver.run())
     try:
         async with asyncio.timeout(5):
             while not (archiver.report().error and archiver.report().pending == 2):  # noqa: ASYNC110 - as above
                 await asyncio.sleep(0.01)
-        data.finish(1, 3)  # also what is finished while the store is left alone for a time
+        data.finish(1, 3)  # a file that is finished during the backoff also counts
         archiver._state.store = Backoff(9, time.monotonic() + 3600)
         async with asyncio.timeout(5):
             while archiver.report().pending != 3:  # noqa: ASYNC110 - as above
@@ -151,7 +151,7 @@ async def test_what_waits_is_said_while_the_store_was_never_reached(tmp_path: Pa
             await task
 
 
-async def test_a_refused_file_is_never_acknowledged_and_holds_up_no_other(tmp_path: Path) -> None:
+async def test_refused_file_is_not_acknowledged_and_blocks_no_other(tmp_path: Path) -> None:
     data = DataFolder(tmp_path / "d")
     store = MemoryStore()
     bad = data.write("000000010000000000000001", b"short")
@@ -168,7 +168,7 @@ async def test_a_refused_file_is_never_acknowledged_and_holds_up_no_other(tmp_pa
         assert archiver.report().error == ""
 
 
-async def test_a_file_that_is_gone_holds_up_no_other(tmp_path: Path) -> None:
+async def test_missing_file_blocks_no_other(tmp_path: Path) -> None:
     data = DataFolder(tmp_path / "d")
     store = MemoryStore()
     gone = data.finish(1, 1)
@@ -179,7 +179,7 @@ async def test_a_file_that_is_gone_holds_up_no_other(tmp_path: Path) -> None:
     assert gone.key(encrypted=True) not in store.objects
 
 
-async def test_other_content_under_a_stored_name(tmp_path: Path) -> None:
+async def test_different_content_under_stored_name_is_split_brain(tmp_path: Path) -> None:
     data = DataFolder(tmp_path / "d")
     store = MemoryStore()
     name = data.finish(1, 1, fill=b"one")
@@ -191,8 +191,8 @@ async def test_other_content_under_a_stored_name(tmp_path: Path) -> None:
     assert {k: v for k, v in store.objects.items() if k.startswith("wal/")} == before
 
 
-async def test_the_beginning_of_a_last_segment_is_stored_once(tmp_path: Path) -> None:
-    """A demotion stored it and was called off; PostgreSQL's own has other remains behind the end."""
+async def test_partial_segment_is_stored_once(tmp_path: Path) -> None:
+    """A cancelled demotion already stored it. PostgreSQL's copy has different bytes after the last record."""
     data = DataFolder(tmp_path / "d")
     store = MemoryStore()
     name = named(f"{segment_name(1, SEGMENT_SIZE)}.partial")
@@ -203,7 +203,7 @@ async def test_the_beginning_of_a_last_segment_is_stored_once(tmp_path: Path) ->
     assert vault(store).get(name) == wal(1, 1, fill=b"up to its end")
 
 
-async def test_a_file_that_changes_after_it_was_stored_is_looked_at_again(tmp_path: Path) -> None:
+async def test_file_changed_after_upload_is_checked_again(tmp_path: Path) -> None:
     data = DataFolder(tmp_path / "d")
     store = MemoryStore()
     name = data.finish(1, 1, fill=b"one")
@@ -214,7 +214,7 @@ async def test_a_file_that_changes_after_it_was_stored_is_looked_at_again(tmp_pa
         assert (await archiver.push(*data.push_arguments(name))).word == "no"
 
 
-async def test_another_servers_file_is_not_answered_for(tmp_path: Path) -> None:
+async def test_file_of_another_server_is_refused(tmp_path: Path) -> None:
     data = DataFolder(tmp_path / "d")
     other = DataFolder(tmp_path / "o")
     store = MemoryStore()
@@ -233,16 +233,16 @@ async def test_a_replica_keeps_what_the_primary_has_not_stored(tmp_path: Path) -
     vault(store).put(one, (data.wal / one.text).read_bytes())
     async with running(data, store, leads=False) as archiver:
         assert await push(archiver, data, one) == "ok"
-        assert await briefly(archiver, data, two) == "no"
+        assert await push_briefly(archiver, data, two) == "no"
         assert two.key(encrypted=True) not in store.objects
-        assert archiver.report().error == ""  # waiting is no failure
+        assert archiver.report().error == ""  # waiting is not an error
         archiver.leads = True
         assert await push(archiver, data, two) == "ok"
     assert vault(store).get(two) is not None
 
 
-async def test_a_replica_stores_what_nobody_else_does(tmp_path: Path) -> None:
-    """Its primary may be a younger copy that never had the file: it would be kept here for ever."""
+async def test_replica_uploads_file_that_primary_never_stores(tmp_path: Path) -> None:
+    """The primary may be a newer clone that never had the file, so the replica would keep it forever."""
     data = DataFolder(tmp_path / "d")
     store = MemoryStore()
     old = data.finish(1, 1)
@@ -251,16 +251,19 @@ async def test_a_replica_stores_what_nobody_else_does(tmp_path: Path) -> None:
     os.utime(data.status / f"{old}.ready", (before, before))
     async with running(data, store, leads=False) as archiver:
         assert await push(archiver, data, old) == "ok"
-        assert await briefly(archiver, data, new) == "no"
+        assert await push_briefly(archiver, data, new) == "no"
     assert [k for k in store.order if k.startswith("wal/")] == [old.key(encrypted=True)]
 
 
 @pytest.mark.parametrize("leads", [True, False])
-async def test_a_segment_that_was_left_in_its_middle_waits_for_the_one_that_goes_on(
+async def test_segment_with_timeline_switch_waits_for_its_continuation(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, *, leads: bool
 ) -> None:
-    """A replica marks it when it follows to the next timeline. What lies behind the end is anything: an old primary may
-    have stored the whole, another replica has other remains there."""
+    """A replica marks such a segment as ready when it follows the next timeline.
+
+    The bytes after the switch are arbitrary: the old primary may have stored a full segment, and each replica has
+    different leftovers.
+    """
     monkeypatch.setattr(module, "STORES_ITSELF", 0.0)
     data = DataFolder(tmp_path / "d")
     store = MemoryStore()
@@ -272,7 +275,7 @@ async def test_a_segment_that_was_left_in_its_middle_waits_for_the_one_that_goes
     data.write("00000005.history", b"1\t0/3800000\tpromoted\n")
     async with running(data, store, leads=leads) as archiver:
         assert await push(archiver, data, before) == "ok"
-        assert await briefly(archiver, data, left) == "no"
+        assert await push_briefly(archiver, data, left) == "no"
         assert archiver.report().reason == ""
         assert await push(archiver, data, named("00000002.history")) == "ok"
         after = data.finish(5, 3, fill=b"goes on")
@@ -284,8 +287,8 @@ async def test_a_segment_that_was_left_in_its_middle_waits_for_the_one_that_goes
     assert not vault(store).has(named("00000002.history"))
 
 
-async def test_one_whose_continuation_went_before_there_was_an_archive_holds_up_nothing(tmp_path: Path) -> None:
-    """PostgreSQL asks for the oldest first, and keeps all that came after it until that one is stored."""
+async def test_segment_whose_continuation_predates_archive_is_stored_as_partial(tmp_path: Path) -> None:
+    """PostgreSQL archives the oldest file first, and keeps all later ones until that file is stored."""
     data = DataFolder(tmp_path / "d")
     store = MemoryStore()
     left = data.finish(1, 3, fill=b"old")
@@ -301,7 +304,7 @@ async def test_one_whose_continuation_went_before_there_was_an_archive_holds_up_
     assert not vault(store).has(left)
 
 
-async def test_a_segment_that_was_left_at_its_end_is_one_like_others(tmp_path: Path) -> None:
+async def test_segment_ending_exactly_at_switch_is_stored_normally(tmp_path: Path) -> None:
     data = DataFolder(tmp_path / "d")
     store = MemoryStore()
     names = [data.finish(1, 2), data.finish(1, 3)]
@@ -312,7 +315,7 @@ async def test_a_segment_that_was_left_at_its_end_is_one_like_others(tmp_path: P
     assert all(vault(store).get(n) for n in names)
 
 
-async def test_a_history_that_nobody_asks_for_any_more_is_stored_too(tmp_path: Path) -> None:
+async def test_history_without_ready_mark_is_stored(tmp_path: Path) -> None:
     data = DataFolder(tmp_path / "d")
     store = MemoryStore()
     (data.wal / "00000002.history").write_bytes(b"1\t0/1000000\tpromoted\n")
@@ -323,7 +326,7 @@ async def test_a_history_that_nobody_asks_for_any_more_is_stored_too(tmp_path: P
     assert wal_keys == ["wal/00000002/00000002.history.zst.enc", name.key(encrypted=True)]
 
 
-async def test_a_refused_history_is_not_tried_without_a_pause(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_refused_history_is_retried_with_backoff(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(Backoff, "longer", lambda self, now, **_: Backoff(self.failures + 1, now + 60))
     data = DataFolder(tmp_path / "d")
     store = MemoryStore()
@@ -347,8 +350,8 @@ async def test_another_systems_folder_is_refused(tmp_path: Path) -> None:
     assert list(store.objects) == ["owner.json"]
 
 
-async def test_files_of_data_that_took_the_place_are_not_stored_among_those_of_before(tmp_path: Path) -> None:
-    """A Restore in place exchanges the two folders while this process works for the first."""
+async def test_files_of_replaced_data_directory_are_refused(tmp_path: Path) -> None:
+    """An in-place Restore swaps the data directory while the archiver still serves the old one."""
     data = DataFolder(tmp_path / "d")
     store = MemoryStore()
     name = data.finish(1, 1)
@@ -364,7 +367,7 @@ async def test_files_of_data_that_took_the_place_are_not_stored_among_those_of_b
     assert store.objects == before
 
 
-async def test_nothing_is_fetched_for_data_that_took_the_place(tmp_path: Path) -> None:
+async def test_nothing_is_fetched_for_replaced_data_directory(tmp_path: Path) -> None:
     data = DataFolder(tmp_path / "d")
     store = MemoryStore()
     vault(store).put(named("000000010000000000000001"), wal(1, 1))
@@ -377,8 +380,8 @@ async def test_nothing_is_fetched_for_data_that_took_the_place(tmp_path: Path) -
     assert (found.word, "instead of" in found.text) == ("no", True)
 
 
-async def test_a_new_key_stalls_nothing_while_the_earlier_one_is_there(tmp_path: Path) -> None:
-    """After a failover each archiver compares the timeline's history, which was stored under the key of that day."""
+async def test_archiving_continues_with_new_key_if_old_key_is_available(tmp_path: Path) -> None:
+    """After a failover, each archiver compares the timeline history, which may be encrypted with an older key."""
     new = Kek.generate()
     data = DataFolder(tmp_path / "d")
     store = MemoryStore()
@@ -398,7 +401,7 @@ async def test_a_new_key_stalls_nothing_while_the_earlier_one_is_there(tmp_path:
 
 
 @pytest.mark.parametrize("can_allocate", [True, False], ids=["Linux", "macOS"])
-def test_a_segment_that_is_mostly_empty_is_given_whole(
+def test_mostly_empty_segment_is_fetched_fully_allocated(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, can_allocate: bool
 ) -> None:
     """PostgreSQL recycles the file for new WAL, so its blocks must be allocated even if the disk fills up."""
@@ -411,9 +414,9 @@ def test_a_segment_that_is_mostly_empty_is_given_whole(
     fetcher = Fetcher(lambda: vault(store), lambda: SYSTEM, tmp_path / "spool", prefetch=0)
     found = asyncio.run(fetcher.fetch(name.text))
     assert found.word == "ok"
-    there = Path(found.text)
-    assert there.read_bytes() == data
-    assert there.stat().st_blocks * 512 >= SEGMENT_SIZE
+    fetched = Path(found.text)
+    assert fetched.read_bytes() == data
+    assert fetched.stat().st_blocks * 512 >= SEGMENT_SIZE
 
 
 async def test_the_archive_is_complete_until_the_primary_last_wrote_to_a_stored_segment(tmp_path: Path) -> None:

@@ -1,4 +1,4 @@
-"""A new key opens backups and archive without any object being written again; killed anywhere, it is run again."""
+"""Test that key rotation covers backups and WAL without rewriting objects, and can be rerun after a crash."""
 
 from __future__ import annotations
 
@@ -24,11 +24,11 @@ NEW = Kek.of(b"n" * 32)
 FOREIGN = Kek.of(b"f" * 32)
 
 
-class Died(Exception):  # noqa: N818 - reads as what happened
+class SimulatedCrash(Exception):  # noqa: N818 - clear without the Error suffix
     pass
 
 
-class Once:
+class CrashingStore:
     """A store that dies after its first change."""
 
     def __init__(self, store: LocalDirectory) -> None:
@@ -39,7 +39,7 @@ class Once:
 
     def put(self, key: str, data: bytes, *, if_absent: bool = False) -> None:
         self._store.put(key, data, if_absent=if_absent)
-        raise Died
+        raise SimulatedCrash
 
 
 @pytest.fixture
@@ -50,54 +50,54 @@ def store(tmp_path: Path) -> LocalDirectory:
     return found
 
 
-def vault(store: LocalDirectory, key: Kek, day: int = 0) -> WalRepository:
+def wal_repository(store: LocalDirectory, key: Kek, day: int = 0) -> WalRepository:
     return WalRepository(store, Keyring([key], lambda: day * 86400.0), system=int(SYSTEM), cluster=CLUSTER)
 
 
-def test_a_folder_above_the_cluster_s_is_refused_and_not_called_done(tmp_path: Path) -> None:
+def test_parent_of_cluster_folder_is_refused(tmp_path: Path) -> None:
     (tmp_path / "above" / "orders-1").mkdir(parents=True)
     ownership.claim(LocalDirectory(LocalStore(path=str(tmp_path / "above" / "orders-1"))), None, SYSTEM, "now")
     above = LocalDirectory(LocalStore(path=str(tmp_path / "above")))
-    for look in (False, True):
+    for check_only in (False, True):
         with pytest.raises(Refused, match=r"not a cluster's directory.*orders-1"):
-            key_rotation.rotate(above, [] if look else [KEY], NEW, look=look)
+            key_rotation.rotate(above, [] if check_only else [KEY], NEW, look=check_only)
     with pytest.raises(Refused, match="not a cluster's directory"):
         list(key_rotation.list_data_keys(above))
 
 
-def test_a_new_key_opens_all_and_a_run_that_died_is_run_again(store: LocalDirectory) -> None:
-    made = [add(store, age) for age in (2, 1)]
+def test_rotation_covers_all_objects_and_resumes_after_crashes(store: LocalDirectory) -> None:
+    backups = [add(store, age) for age in (2, 1)]
     name = [named(segment_name(1, n * SEGMENT_SIZE)) for n in range(1, 4)]
     for n, one in enumerate(name, 1):
-        vault(store, KEY, day=n // 2).put(one, wal(1, n, system=int(SYSTEM)))
+        wal_repository(store, KEY, day=n // 2).put(one, wal(1, n, system=int(SYSTEM)))
     before = {key: store.get(key) for key in files(store)}
     assert all(h.error for h in key_rotation.rotate(store, [], NEW, look=True))
     runs = 0
     while True:
         try:
-            done = key_rotation.rotate(Once(store), [KEY], NEW)  # type: ignore[arg-type]  # a store, by delegation
+            done = key_rotation.rotate(CrashingStore(store), [KEY], NEW)  # type: ignore[arg-type]  # a store, by delegation
             break
-        except Died:
+        except SimulatedCrash:
             runs += 1
     assert runs == len(done) == 2 + 3
     assert not any(h.error for h in done)
     assert {key: store.get(key) for key in before} == before
     assert all(set(h.keys) == {KEY.id, NEW.id} for h in key_rotation.list_data_keys(store))
-    for manifest in made:
+    for manifest in backups:
         assert manifest_reader.open_manifest(store, manifest, [NEW]).body == manifest.body
-    assert vault(store, NEW).get(name[2]) == wal(1, 3, system=int(SYSTEM))
+    assert wal_repository(store, NEW).get(name[2]) == wal(1, 3, system=int(SYSTEM))
     after = files(store)
     assert not any(h.error for h in key_rotation.rotate(store, [KEY], NEW))
     assert files(store) == after
 
 
-def test_what_the_old_key_does_not_open_is_named_and_a_false_slot_is_found_out(store: LocalDirectory) -> None:
+def test_foreign_key_and_forged_slot_are_reported(store: LocalDirectory) -> None:
     mine = add(store, 2)
     other = add(store, 1, key=FOREIGN)
     done = {h.what: h for h in key_rotation.rotate(store, [KEY], NEW)}
     assert done[mine.body.name].error == ""
     assert FOREIGN.id in done[other.body.name].error
-    # A slot that holds another data key than the backup's.
+    # Store a slot that holds the wrong data key.
     encryption = other.body.encryption
     assert encryption is not None
     store.put(manifest_reader.slot_key(encryption.dek, NEW.id), canonical(NEW.wrap(Dek(b"x" * 32, encryption.dek))))

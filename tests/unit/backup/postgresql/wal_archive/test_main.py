@@ -1,4 +1,4 @@
-"""The archiver's process ends with the one that started it: an agent that was killed leaves none behind."""
+"""Test that the archiver exits with its parent, so that a killed agent leaves no archiver behind."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ sys.stdin.read()
 """
 
 
-def _runs(pid: int) -> bool:
+def _is_running(pid: int) -> bool:
     try:
         return Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0] != "Z"
     except FileNotFoundError:
@@ -34,7 +34,7 @@ def _runs(pid: int) -> bool:
 
 @pytest.fixture
 def short_folder() -> Iterator[Path]:
-    """The path of a socket has an end after 107 bytes."""
+    """Yield a short path, because socket paths are limited to 107 bytes."""
     with tempfile.TemporaryDirectory() as folder:
         yield Path(folder)
 
@@ -52,15 +52,15 @@ def config(folder: Path) -> ArchiveConfig:
     )
 
 
-def until(seen: Callable[[], bool], limit: float) -> bool:
+def until(condition: Callable[[], bool], limit: float) -> bool:
     end = time.monotonic() + limit
-    while not seen() and time.monotonic() < end:
+    while not condition() and time.monotonic() < end:
         time.sleep(0.05)
-    return seen()
+    return condition()
 
 
 @pytest.mark.timeout(60)
-def test_it_ends_when_whoever_started_it_was_killed(short_folder: Path) -> None:
+def test_archiver_exits_when_parent_is_killed(short_folder: Path) -> None:
     environment = {**os.environ, ENVIRONMENT: config(short_folder).to_json()}
     parent = subprocess.Popen(
         [sys.executable, "-c", PARENT], env=environment, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True
@@ -70,21 +70,21 @@ def test_it_ends_when_whoever_started_it_was_killed(short_folder: Path) -> None:
     archiver = int(parent.stdout.readline())
     try:
         assert until((short_folder / "s").exists, 30)
-        assert _runs(archiver)
+        assert _is_running(archiver)
         parent.kill()
         parent.wait()
-        assert until(lambda: not _runs(archiver), 15)
+        assert until(lambda: not _is_running(archiver), 15)
     finally:
         parent.stdin.close()
         parent.stdout.close()
         parent.kill()
         parent.wait()
-        if _runs(archiver):
+        if _is_running(archiver):
             os.kill(archiver, signal.SIGKILL)
 
 
 @pytest.mark.timeout(60)
-def test_it_ends_when_whoever_started_it_was_gone_before_it_looked(short_folder: Path) -> None:
+def test_archiver_exits_if_parent_died_before_startup(short_folder: Path) -> None:
     gone = subprocess.Popen(["/bin/true"])
     gone.wait()
     environment = {**os.environ, ENVIRONMENT: replace(config(short_folder), parent=gone.pid).to_json()}
@@ -97,17 +97,17 @@ def test_it_ends_when_whoever_started_it_was_gone_before_it_looked(short_folder:
 
 
 @pytest.mark.timeout(60)
-def test_it_ends_when_other_data_took_the_place(short_folder: Path) -> None:
-    """So that whoever started it starts one for that data: with a Restore in place the agent's process lives on."""
+def test_archiver_exits_when_data_directory_is_replaced(short_folder: Path) -> None:
+    """The agent survives an in-place Restore, and must start a new archiver for the new data."""
     DataFolder(short_folder / "pgdata")
     environment = {**os.environ, ENVIRONMENT: config(short_folder).to_json()}
     archiver = subprocess.Popen([sys.executable, "-m", "matriarch.archive.main"], env=environment)
     try:
         assert until((short_folder / "s").exists, 30)
-        time.sleep(2.5)  # it has looked at the data
+        time.sleep(2.5)  # let the archiver read the data directory
         assert archiver.poll() is None
         (short_folder / "pgdata").rename(short_folder / "before")
-        time.sleep(1.5)  # nothing is there for a while, as in a clone
+        time.sleep(1.5)  # the directory is missing for a while, as during a clone
         assert archiver.poll() is None
         DataFolder(short_folder / "pgdata", system=SYSTEM + 1)
         assert archiver.wait(15) == 0

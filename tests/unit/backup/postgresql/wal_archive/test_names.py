@@ -1,4 +1,4 @@
-"""Exact names only: what is archived, where it lies, and in which order it goes."""
+"""Test which WAL file names are archived, their object keys, and their order."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ from tests.unit.support.archive_world import named
         ("00000002.history", "history", "wal/00000002/00000002.history.zst.enc"),
     ],
 )
-def test_what_is_archived(text: str, kind: str, key: str) -> None:
+def test_valid_name_maps_to_kind_and_key(text: str, kind: str, key: str) -> None:
     name = named(text)
     assert (name.kind, name.key(encrypted=True), name.key(encrypted=False)) == (kind, key, key.removesuffix(".enc"))
 
@@ -38,7 +38,7 @@ def test_what_is_archived(text: str, kind: str, key: str) -> None:
         "00000001000000A200000017\n", "00000002.history.tmp", "xlogtemp.12",
     ],
 )  # fmt: skip
-def test_what_is_not(text: str) -> None:
+def test_invalid_name_is_rejected(text: str) -> None:
     assert parse(text) is None
 
 
@@ -53,7 +53,7 @@ def test_a_name_never_leaves_its_folder(text: str) -> None:
 
 
 @given(st.integers(1, 0xFFFFFFFF), st.integers(0, (1 << 40) - 10), st.integers(0, 9))
-def test_the_segments_that_follow(timeline: int, number: int, count: int) -> None:
+def test_following_returns_consecutive_segments(timeline: int, number: int, count: int) -> None:
     first = named(segment_name(timeline, number * SEGMENT_SIZE))
     found = following(first, count)
     assert [n.start for n in found] == [first.start + i * SEGMENT_SIZE for i in range(1, count + 1)]

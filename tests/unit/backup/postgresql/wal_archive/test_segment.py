@@ -1,4 +1,4 @@
-"""A file is stored and given back only as what its name says."""
+"""Test that a WAL file is accepted only if its content matches its name."""
 
 from __future__ import annotations
 
@@ -32,12 +32,12 @@ def changed(offset: int, form: str, value: int) -> bytes:
         (f"{NAME}.00000028.backup", b"START WAL LOCATION: 0/7000028 (file 000000030000000000000007)\n"),
     ],
 )
-def test_good(name: str, data: bytes) -> None:
+def test_valid_file_is_accepted(name: str, data: bytes) -> None:
     check(named(name), data, SYSTEM)
 
 
 @pytest.mark.parametrize(
-    ("why", "name", "data"),
+    ("label", "name", "data"),
     [
         ("empty", NAME, b""),
         ("cut off", NAME, GOOD[:-1]),
@@ -59,15 +59,15 @@ def test_good(name: str, data: bytes) -> None:
         ("a label without end", f"{NAME}.00000028.backup", b"START WAL LOCATION: " + bytes(2 << 20)),
     ],
 )
-def test_refused(why: str, name: str, data: bytes) -> None:
+def test_invalid_file_is_refused(label: str, name: str, data: bytes) -> None:
     with pytest.raises(Refused) as error:
         check(named(name), data, SYSTEM)
-    assert error.value.reason == "BadSegment", why
+    assert error.value.reason == "BadSegment", label
     assert name in str(error.value)
 
 
-def test_the_beginning_of_the_last_segment_is_the_same_at_every_member() -> None:
-    """What lies behind the last record is not."""
+def test_zeroed_partial_segment_is_identical_on_every_member() -> None:
+    """Before zeroing, the bytes after the last record differ between members."""
     last = named(segment_name(1, 5 * SEGMENT_SIZE))
     record = struct.pack("=I", 114) + b"r" * 110
     lsn = last.start + 40
@@ -76,15 +76,15 @@ def test_the_beginning_of_the_last_segment_is_the_same_at_every_member() -> None
         data[40 : 40 + 114] = record
         data[9000 : 9000 + len(rest)] = rest
     assert one != two
-    made = zero_after_record(last, one, lsn)
-    assert made == zero_after_record(last, two, lsn)
-    assert made[: 40 + 114] == one[: 40 + 114]
-    assert not any(made[40 + 114 :])
-    check(named(f"{last.text}.partial"), made, SYSTEM)
+    zeroed = zero_after_record(last, one, lsn)
+    assert zeroed == zero_after_record(last, two, lsn)
+    assert zeroed[: 40 + 114] == one[: 40 + 114]
+    assert not any(zeroed[40 + 114 :])
+    check(named(f"{last.text}.partial"), zeroed, SYSTEM)
 
 
 @pytest.mark.parametrize("at", [0, 8000, SEGMENT_SIZE - 2, -5])
-def test_where_no_record_begins_nothing_is_cut(at: int) -> None:
+def test_zeroing_is_refused_if_no_record_starts_at_lsn(at: int) -> None:
     last = named(segment_name(1, 5 * SEGMENT_SIZE))
     with pytest.raises(Refused, match="no shutdown record begins"):
         zero_after_record(last, wal(1, 5), last.start + at)

@@ -1,4 +1,4 @@
-"""Reading an archive back: also one in the clear tells of a changed byte, and what was not proven is counted."""
+"""Test archive verification: it detects changed bytes even without encryption, and counts unverified files."""
 
 from __future__ import annotations
 
@@ -19,60 +19,62 @@ from matriarch.repository.stores.base import Store
 from tests.unit.support.archive_world import KEY, SYSTEM, MemoryStore, named, vault, wal
 
 NAME = named("000000010000000000000005")
-DATA = wal(1, 5, fill=random.Random(5).randbytes(9000))  # which does not compress, so that no change shows by itself
+DATA = wal(1, 5, fill=random.Random(5).randbytes(9000))  # incompressible, so that only a checksum reveals a change
 
 
-def read(store: MemoryStore, *keys: Kek, **how: bool) -> ArchiveVerification:
-    there = cast(Store, store)
-    return verify_files(there, read_listing(there).files, keys, SYSTEM, ProgressTracker(), StopFlag(), **how)
+def read(store: MemoryStore, *keys: Kek, **options: bool) -> ArchiveVerification:
+    typed_store = cast(Store, store)
+    return verify_files(
+        typed_store, read_listing(typed_store).files, keys, SYSTEM, ProgressTracker(), StopFlag(), **options
+    )
 
 
-def test_a_changed_byte_of_an_archive_in_the_clear_is_found() -> None:
+def test_changed_byte_in_unencrypted_archive_is_detected() -> None:
     store = MemoryStore()
     key = NAME.key(encrypted=False)
-    whole = store.objects[key] = objects.compress(DATA)
+    original = store.objects[key] = objects.compress(DATA)
     assert read(store) == ArchiveVerification(1, {}, {}, 0)
-    for at in (0, 5000, len(whole) - 1):
-        changed = bytearray(whole)
+    for at in (0, 5000, len(original) - 1):
+        changed = bytearray(original)
         changed[at] ^= 1
         store.objects[key] = bytes(changed)
         assert read(store).damaged.keys() == {key}, at
     store.objects[key] = zstandard.compress(DATA)
-    assert read(store) == ArchiveVerification(1, {}, {}, 1), "as it was written before there was a checksum"
+    assert read(store) == ArchiveVerification(1, {}, {}, 1), "older files have no checksum"
 
 
 class BadSector(MemoryStore):
-    """One object cannot be read any more; `away`: nothing can."""
+    """A store with one unreadable object. With `unavailable`, every request fails."""
 
-    away = False
+    unavailable = False
 
     def check(self) -> None:
-        if self.away:
+        if self.unavailable:
             raise Unavailable("no route to host")
 
     def get(self, key: str) -> bytes | None:
-        if self.away or key == NAME.key(encrypted=False):
+        if self.unavailable or key == NAME.key(encrypted=False):
             raise Unavailable("Input/output error")
         return super().get(key)
 
 
-def test_an_object_that_cannot_be_read_is_damaged_where_the_store_answers() -> None:
+def test_unreadable_object_is_damaged_only_if_store_is_available() -> None:
     other = named("000000010000000000000006").key(encrypted=False)
     store = BadSector({NAME.key(encrypted=False): b"x", other: objects.compress(wal(1, 6))})
     assert read(store).damaged.keys() == {NAME.key(encrypted=False)}
-    store.away = True
+    store.unavailable = True
     with pytest.raises(Unavailable):
         read(store)
 
 
-def test_with_a_key_nobody_vouches_for_a_file_in_the_clear() -> None:
+def test_unencrypted_file_is_not_trusted_when_a_key_is_given() -> None:
     store = MemoryStore({NAME.key(encrypted=False): objects.compress(DATA)})
     assert list(read(store, KEY).unopened) == [NAME.key(encrypted=False)]
     assert read(store, KEY, allow_unencrypted=True).unopened == {}
 
 
-@pytest.mark.parametrize("word", [b'"kek":"', b'"wrapped":"', b'"alg":"'])
-def test_an_altered_key_slot_is_found_though_other_files_open(word: bytes) -> None:
+@pytest.mark.parametrize("field", [b'"kek":"', b'"wrapped":"', b'"alg":"'])
+def test_an_altered_key_slot_is_found_though_other_files_open(field: bytes) -> None:
     store = MemoryStore()
     archive = vault(store)
     other = named("000000010000000000000006")
@@ -81,7 +83,7 @@ def test_an_altered_key_slot_is_found_though_other_files_open(word: bytes) -> No
     assert read(store, KEY) == ArchiveVerification(2, {}, {}, 0)
     key = NAME.key(encrypted=True)
     changed = bytearray(store.objects[key])
-    changed[changed.index(word) + len(word)] ^= 1
+    changed[changed.index(field) + len(field)] ^= 1
     store.objects[key] = bytes(changed)
     assert read(store, KEY).damaged.keys() == {key}
-    assert read(store).unopened.keys() == {key, other.key(encrypted=True)}, "without the key nobody can say"
+    assert read(store).unopened.keys() == {key, other.key(encrypted=True)}, "verification needs the key"

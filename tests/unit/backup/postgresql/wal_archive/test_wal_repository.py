@@ -1,4 +1,4 @@
-"""The archive in a store: the same is success, other content is refused, and nothing that was touched is given back."""
+"""Test `WalRepository`: uploads are idempotent, conflicting content is refused, and tampering is detected."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ def keys(request: pytest.FixtureRequest) -> tuple[Kek, ...]:
     return found
 
 
-def test_what_goes_in_comes_out(keys: tuple[Kek, ...]) -> None:
+def test_files_round_trip(keys: tuple[Kek, ...]) -> None:
     store = MemoryStore()
     assert vault(store, keys=keys).put(NAME, DATA) == len(store.objects[NAME.key(encrypted=bool(keys))])
     assert vault(store, keys=keys).get(NAME) == DATA
@@ -44,7 +44,7 @@ def test_what_goes_in_comes_out(keys: tuple[Kek, ...]) -> None:
     assert vault(store, keys=keys).get(OTHER) is None
 
 
-def test_the_same_again_is_success_and_other_content_is_refused(keys: tuple[Kek, ...]) -> None:
+def test_repeated_upload_succeeds_only_with_same_content(keys: tuple[Kek, ...]) -> None:
     store = MemoryStore()
     first, later = vault(store, keys=keys), vault(store, keys=keys)  # another process, another data key
     first.put(NAME, DATA)
@@ -58,7 +58,7 @@ def test_the_same_again_is_success_and_other_content_is_refused(keys: tuple[Kek,
     assert store.objects == before
 
 
-def test_what_is_not_there_is_not_confirmed(keys: tuple[Kek, ...]) -> None:
+def test_missing_file_is_not_confirmed(keys: tuple[Kek, ...]) -> None:
     assert not vault(MemoryStore(), keys=keys).confirm(NAME, DATA)
 
 
@@ -94,7 +94,7 @@ def test_one_byte_changed_anywhere_is_found(data: st.DataObject) -> None:
         vault(store).get(HISTORY)
 
 
-def test_a_capital_letter_in_place_of_a_small_one_is_a_change_too() -> None:
+def test_changed_letter_case_is_detected() -> None:
     store = MemoryStore()
     vault(store).put(HISTORY, TEXT)
     key = HISTORY.key(encrypted=True)
@@ -107,7 +107,7 @@ def test_a_capital_letter_in_place_of_a_small_one_is_a_change_too() -> None:
 
 
 @pytest.mark.parametrize("size", [0, 1, 50, 97, 98, 300, 500, -1, -17, -70_000])
-def test_a_truncated_object_is_refused_and_is_not_the_same(size: int) -> None:
+def test_truncated_object_fails_reads_and_repeated_uploads(size: int) -> None:
     store = MemoryStore()
     vault(store).put(NAME, DATA)
     key = NAME.key(encrypted=True)
@@ -138,7 +138,7 @@ def test_a_swapped_object_is_refused() -> None:
         vault(store, system=SYSTEM + 1).get(NAME)
 
 
-def test_keys() -> None:
+def test_reading_needs_a_key_with_a_slot() -> None:
     store = MemoryStore()
     new = Kek.generate()
     vault(store).put(NAME, DATA)
@@ -156,7 +156,7 @@ def test_keys() -> None:
     assert vault(store, keys=(new,)).get(NAME) == DATA
 
 
-def test_plain_wal_is_not_believed_where_a_key_is_given() -> None:
+def test_unencrypted_wal_is_refused_when_a_key_is_given() -> None:
     store = MemoryStore()
     vault(store, keys=()).put(NAME, DATA)
     with pytest.raises(Refused) as error:
@@ -164,14 +164,14 @@ def test_plain_wal_is_not_believed_where_a_key_is_given() -> None:
     assert error.value.reason == "Unencrypted"
 
 
-def test_a_bomb_is_refused() -> None:
+def test_decompression_bomb_is_refused() -> None:
     store = MemoryStore()
     store.objects[NAME.key(encrypted=False)] = objects.compress(bytes(200 << 20))
     with pytest.raises(Corrupt, match="209715200 bytes"):
         vault(store, keys=()).get(NAME)
 
 
-def test_a_data_key_lives_for_a_day() -> None:
+def test_data_key_is_renewed_daily() -> None:
     now = [1e9]
     ring = Keyring((KEY,), lambda: now[0])
     first = ring.current()[0]
@@ -182,20 +182,20 @@ def test_a_data_key_lives_for_a_day() -> None:
     assert ring.open(first.id, (), lambda _: None, lambda _: ()) == first
 
 
-def test_a_secret_that_is_replaced_wraps_from_then_on_and_the_earlier_key_still_opens() -> None:
+def test_replaced_key_wraps_new_data_keys_and_old_key_still_opens() -> None:
     new = Kek.generate()
-    there = [[KEY]]
+    mounted = [[KEY]]
 
     def reread() -> list[Kek]:
-        if not there[0]:
+        if not mounted[0]:
             raise Refused("There is no key.", reason="KeyMissing")
-        return there[0]
+        return mounted[0]
 
     ring = Keyring((KEY,), lambda: 1e9, reread)
     first, slots = ring.current()
-    there[0] = []
-    assert ring.current() == (first, slots), "a Secret that went away changes nothing"
-    there[0] = [new]
+    mounted[0] = []
+    assert ring.current() == (first, slots), "a deleted Secret must not change the key"
+    mounted[0] = [new]
     second, later = ring.current()
     assert second != first
     assert [slot["kek"] for slot in later] == [new.id]
@@ -206,8 +206,8 @@ def test_a_secret_that_is_replaced_wraps_from_then_on_and_the_earlier_key_still_
 
 @pytest.mark.parametrize("fault", [True, None])
 @pytest.mark.parametrize("at", range(4))
-def test_a_store_that_fails_at_any_call(fault: bool | None, at: int) -> None:
-    """The second try always ends well, and never writes another object over the first."""
+def test_upload_survives_store_failure_at_any_call(fault: bool | None, at: int) -> None:
+    """A retry succeeds, and never overwrites the first object."""
     store = MemoryStore(faults=[False] * at + [fault])
     for _ in range(3):
         try:
@@ -221,10 +221,10 @@ def test_a_store_that_fails_at_any_call(fault: bool | None, at: int) -> None:
 
 
 @pytest.mark.parametrize(("mode", "sent", "read"), [("archive", True, False), ("fetch", False, True)])
-def test_a_limit_is_for_what_its_process_is_for(
+def test_rate_limit_applies_only_to_direction_of_mode(
     tmp_path: Path, mode: Literal["archive", "fetch"], sent: bool, read: bool
 ) -> None:
-    """An instance sends no faster, and its own recovery waits for nothing; a Restore reads no faster."""
+    """An instance throttles its uploads but not its own recovery. A Restore throttles its downloads."""
     waited: list[float] = []
 
     class Counting(StopFlag):
@@ -248,4 +248,4 @@ def test_a_limit_is_for_what_its_process_is_for(
         assert archive.get(name) is not None
     assert (len(waited) > 0) == read
     if read:
-        assert waited[-1] > 0.9 * SEGMENT_SIZE / 100, "by the size of the file, not by that of the object"
+        assert waited[-1] > 0.9 * SEGMENT_SIZE / 100, "the limit counts uncompressed bytes"
