@@ -1,7 +1,7 @@
-"""A namespace of a real API server in which the backup reconcilers run, and hands that play what is not there.
+"""A namespace on a real API server in which the backup reconcilers run.
 
-No nodes, no controllers of Kubernetes: what kubelets, the Job controller and a cluster's agents would write into
-statuses is written here, in the form in which the API server accepts it from them.
+There are no nodes and no Kubernetes controllers. `World` writes the statuses that kubelets, the Job controller and a
+cluster's agents would write, in the form that the API server accepts from them.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ from matriarch.jobs import spec as job_spec
 from matriarch.kube.client import Kube, Object
 from matriarch.kube.events import Recorder
 
-OURS = {
+RECONCILED_KINDS = {
     k
     for k, fn in RECONCILERS.items()
     if fn.__module__
@@ -45,8 +45,8 @@ SHA = "ab" * 32
 
 
 @dataclass(frozen=True)
-class Clocked(Env):
-    """The environment with a clock of its own: `offset` is added to the real time."""
+class OffsetClockEnv(Env):
+    """An environment whose clock runs `ahead[0]` seconds ahead of real time."""
 
     ahead: list[float] = field(default_factory=lambda: [0.0])
 
@@ -54,48 +54,48 @@ class Clocked(Env):
         return datetime.fromtimestamp(datetime.now(UTC).timestamp() + self.ahead[0], UTC)
 
 
-class Dying(BaseException):
-    """The controller's process ends here."""
+class ControllerCrash(BaseException):
+    """Simulates a crash of the controller process."""
 
 
-class Mortal(Kube):
-    """The API client of a controller that dies before its call number `dies_before` that changes something."""
+class CrashingKube(Kube):
+    """An API client that simulates a controller crash after `crash_before` writes."""
 
-    dies_before: int | None = None
+    crash_before: int | None = None
     changes: int = 0
 
     async def _call(self, method: str, path: str, **more: Any) -> Object:
         if method != "GET" and "/events" not in path and "dryRun" not in (more.get("query") or ()):
-            if self.dies_before is not None and self.changes >= self.dies_before:
-                raise Dying
+            if self.crash_before is not None and self.changes >= self.crash_before:
+                raise ControllerCrash
             self.changes += 1
         return await super()._call(method, path, **more)
 
 
 @dataclass
 class World:
-    kube: Mortal
-    env: Clocked
+    kube: CrashingKube
+    env: OffsetClockEnv
     namespace: str
     kubectl: Kubectl
 
     async def run(self) -> None:
-        """Let the controller work until nothing is left to do at once."""
+        """Run the reconcilers until no queued item is due."""
         queue = self.env.queue
         for _ in range(200):
             if not queue.waiting:
                 return
             key = await queue.get()
-            if key.kind in OURS:
+            if key.kind in RECONCILED_KINDS:
                 await run_one(key, self.env)
             else:
                 queue.done(key)
-        raise AssertionError("the controller never came to rest")
+        raise AssertionError("the controller's queue did not drain")
 
     async def look(self, kind: str, name: str) -> Object:
-        """Have the controller look at an object, and see it afterwards."""
+        """Reconcile an object until it stops changing, and return it."""
         before = ""
-        for _ in range(12):  # a run may ask to be run again at once
+        for _ in range(12):  # a reconciler may request an immediate requeue
             self.env.queue.add(Key(kind, self.namespace, name))
             await self.run()
             found = await self.kube.get(kind, self.namespace, name)
@@ -103,7 +103,7 @@ class World:
             if found["metadata"]["resourceVersion"] == before:
                 return found
             before = found["metadata"]["resourceVersion"]
-        raise AssertionError(f"{kind} {name} never came to rest")
+        raise AssertionError(f"{kind} {name} did not stop changing")
 
     async def make(self, kind: str, name: str, spec: Object | None = None, **more: Any) -> Object:
         core = ("Secret", "PersistentVolumeClaim", "Pod")
@@ -116,9 +116,9 @@ class World:
         return await self.kube.create(obj)
 
     async def cluster(self, name: str = "orders", *, stores: list[Object] | None = None, **spec: Any) -> Object:
-        """A cluster that serves, as its reconciler and agents would say."""
+        """Create a cluster, and write the status of an available one."""
         backup = {"backup": {"stores": stores or [S3]}} if stores != [] else {}
-        made = await self.make(
+        created = await self.make(
             "DatabaseCluster",
             name,
             {"version": "17", "instances": 3, "storage": {"size": "1Gi"}, **backup, **spec},
@@ -126,7 +126,7 @@ class World:
         labels = {"matriarch.dev/cluster": name}
         account = {"metadata": {"name": f"{name}-backup", "namespace": self.namespace, "labels": labels}}
         await self.kube.create({"apiVersion": "v1", "kind": "ServiceAccount", **account})
-        return await self.serve(made["metadata"]["name"])
+        return await self.serve(created["metadata"]["name"])
 
     async def serve(self, name: str, *, ready: int = 3) -> Object:
         condition = {
@@ -140,13 +140,13 @@ class World:
         return await self.kube.apply_status(obj, manager="matriarch-controller")
 
     async def serve_authority(self, name: str) -> None:
-        """The cluster's certificate authority, as its reconciler makes it."""
+        """Create the cluster's CA Secret, as its reconciler would."""
         pair = pki.create_ca(name, self.namespace, datetime.now(UTC))
         data = {"tls.crt": pair.certificate, "tls.key": pair.key, "ca.crt": pair.certificate}
         await self.make("Secret", f"{name}-ca", stringData=data)
 
-    async def look_backups(self, cluster: str) -> None:
-        """Have the controller look at a cluster's backups as a whole."""
+    async def reconcile_backups(self, cluster: str) -> None:
+        """Run the cluster-wide backup reconciler."""
         self.env.queue.add(Key("ClusterBackups", self.namespace, cluster))
         await self.run()
 
@@ -161,11 +161,11 @@ class World:
     async def pod_ends(
         self, job: Object, result: job_result.Result | None, *, code: int = 0, reason: str = "Error"
     ) -> None:
-        """The kubelet: the Job's pod ended and left its word, or none."""
+        """Act as the kubelet: terminate the Job's Pod, with `result`, if any, as its termination message."""
         pod = await self.make(
             "Pod",
             f"{job['metadata']['name'][:50]}-{uuid.uuid4().hex[:5]}",
-            job["spec"]["template"]["spec"],  # admitted as it is, under the restricted standard
+            job["spec"]["template"]["spec"],  # must pass the restricted Pod Security Standard unchanged
             metadata={"labels": {"batch.kubernetes.io/job-name": job["metadata"]["name"]}},
         )
         ended: Object = {"exitCode": code, "reason": "Completed" if code == 0 else reason}
@@ -179,7 +179,7 @@ class World:
         await self.kube.patch("Pod", self.namespace, pod["metadata"]["name"], {"status": status}, subresource="status")
 
     async def job_ends(self, job: Object, *, failed: str | None = None) -> None:
-        """The Job controller: complete, or failed for a reason."""
+        """Act as the Job controller: mark the Job as complete, or as failed with the reason `failed`."""
         now = f"{datetime.now(UTC):%Y-%m-%dT%H:%M:%SZ}"
         kinds = ("FailureTarget", "Failed") if failed else ("SuccessCriteriaMet", "Complete")
         conditions = [
@@ -193,19 +193,19 @@ class World:
         await self.kube.patch("Job", self.namespace, name, {"status": status}, subresource="status")
 
     async def finish(self, job: Object, result: job_result.Result) -> None:
-        """A Job that ended well."""
+        """Complete the Job successfully."""
         await self.pod_ends(job, result)
         await self.job_ends(job)
 
     async def refuse(self, job: Object, result: job_result.Result) -> None:
-        """A Job that ended with a word that no repetition mends."""
+        """Fail the Job with an error that is not retried."""
         await self.pod_ends(job, result, code=20)
         await self.job_ends(job, failed="PodFailurePolicy")
 
     def forget(self) -> None:
-        """A controller that was started anew knows nothing."""
+        """Discard the controller's in-memory state, as a restart would."""
         queue = WorkQueue()
-        self.env = Clocked(self.kube, self.env.agents, Recorder(self.kube, "test"), queue, self.env.settings)
+        self.env = OffsetClockEnv(self.kube, self.env.agents, Recorder(self.kube, "test"), queue, self.env.settings)
 
 
 S3: Object = {
@@ -219,21 +219,21 @@ S3: Object = {
 }
 
 
-async def begun(world: World, name: str = "by-hand", **spec: object) -> tuple[Object, Object]:
-    """A Backup whose Job exists, and that Job."""
+async def start_backup(world: World, name: str = "by-hand", **spec: object) -> tuple[Object, Object]:
+    """Create and reconcile a Backup, and return it with its Job."""
     await world.make("Backup", name, {"cluster": "orders", **spec})
     backup = await world.look("Backup", name)
     return backup, next(j for j in await world.jobs("backup") if j["metadata"]["ownerReferences"][0]["name"] == name)
 
 
 def task(job: Object) -> job_spec.JobSpec:
-    """What the Job is told."""
+    """Return the task that is passed to the Job."""
     env = job["spec"]["template"]["spec"]["containers"][0]["env"]
     return job_spec.JobSpec.from_json(next(e["value"] for e in env if e["name"] == "MATRIARCH_JOB"))
 
 
 def backup_result(name: str, **more: Any) -> job_result.Result:
-    """What the engine says of a complete backup, or of one that it checked."""
+    """Return the backup engine's result for a completed or verified backup."""
     done = job_result.BackupResult(
         id=name.split("Z-")[1].split(".", maxsplit=1)[0],
         name=name,
@@ -279,18 +279,18 @@ def events(found: Iterable[Object]) -> set[str]:
 
 @pytest.fixture
 async def world(api_server: ApiServer, kubectl: Kubectl, definitions: None) -> AsyncIterator[World]:
-    """A namespace of its own, where only restricted pods are admitted, with the definitions in place."""
-    mortal = Mortal.connect(kubeconfig=api_server.kubeconfig)
-    assert isinstance(mortal, Mortal)
+    """A fresh namespace that admits only restricted Pods, with the CRDs installed."""
+    kube = CrashingKube.connect(kubeconfig=api_server.kubeconfig)
+    assert isinstance(kube, CrashingKube)
     namespace = f"t-{uuid.uuid4().hex[:12]}"
     labels = {"pod-security.kubernetes.io/enforce": "restricted"}
-    await mortal.create({"kind": "Namespace", "metadata": {"name": namespace, "labels": labels}})
-    await mortal.create({"kind": "ServiceAccount", "metadata": {"name": "default", "namespace": namespace}})
+    await kube.create({"kind": "Namespace", "metadata": {"name": namespace, "labels": labels}})
+    await kube.create({"kind": "ServiceAccount", "metadata": {"name": "default", "namespace": namespace}})
     agents = AgentClient()
     settings = Settings(postgres_images={"17": IMAGE})
-    env = Clocked(mortal, agents, Recorder(mortal, "test"), WorkQueue(), settings)
+    env = OffsetClockEnv(kube, agents, Recorder(kube, "test"), WorkQueue(), settings)
     try:
-        yield World(mortal, env, namespace, kubectl)
+        yield World(kube, env, namespace, kubectl)
     finally:
         await agents.close()
-        await mortal.close()
+        await kube.close()

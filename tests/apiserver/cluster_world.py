@@ -1,6 +1,7 @@
-"""A namespace of a real API server in which a DatabaseCluster is reconciled; no nodes, no agents, no other controllers.
+"""A namespace on a real API server in which a DatabaseCluster is reconciled.
 
-What the kubelet or the garbage collector would do is done here by hand, where a test needs it.
+There are no nodes, agents or other controllers. `ClusterWorld` acts as the kubelet or the garbage collector where a
+test needs them.
 """
 
 from __future__ import annotations
@@ -47,29 +48,29 @@ EXPECTED = {
 }
 
 
-class Dying(BaseException):
-    """The controller's process ends here."""
+class ControllerCrash(BaseException):
+    """Simulates a crash of the controller process."""
 
 
-class Mortal(Kube):
-    """The client of a controller that dies before its change number `dies_before`."""
+class CrashingKube(Kube):
+    """An API client that simulates a controller crash before write number `crash_before`."""
 
-    dies_before: int | None = None
+    crash_before: int | None = None
     changes: int = 0
 
     async def _call(self, method: str, path: str, **rest: Any) -> Object:
         if method != "GET":
             self.changes += 1
-            if self.changes == self.dies_before:
-                raise Dying
+            if self.changes == self.crash_before:
+                raise ControllerCrash
         return await super()._call(method, path, **rest)
 
 
 @dataclass
 class ClusterWorld:
-    """One namespace and one controller in it, driven by hand."""
+    """A namespace with a controller that the test runs step by step."""
 
-    kube: Mortal
+    kube: CrashingKube
     env: Env
     namespace: str
     name: str = "orders"
@@ -97,16 +98,16 @@ class ClusterWorld:
         return next((c for c in (await self.status()).get("conditions") or () if c["type"] == kind), None)
 
     async def reconcile(self, times: int = 1) -> float | None:
-        again = None
+        requeue_after = None
         for _ in range(times):
-            again = await reconcile_cluster(self.key, self.env)
-        return again
+            requeue_after = await reconcile_cluster(self.key, self.env)
+        return requeue_after
 
     async def get(self, kind: str, name: str) -> Object | None:
         return await self.kube.get(kind, self.namespace, name)
 
     async def objects(self) -> dict[tuple[str, str], Object]:
-        """Everything labelled as the cluster's."""
+        """Return all objects that carry the cluster's label."""
         found = {}
         for kind in (*LISTED, "Lease"):
             for o in await self.kube.list(kind, self.namespace, {names.CLUSTER_LABEL: self.name}):
@@ -114,7 +115,7 @@ class ClusterWorld:
         return found
 
     async def bind(self, claim: str) -> None:
-        """What a provisioner does."""
+        """Act as the provisioner: bind the claim."""
         await self.kube.patch(
             "PersistentVolumeClaim", self.namespace, claim, {"status": {"phase": "Bound"}}, subresource="status"
         )
@@ -124,21 +125,21 @@ class ClusterWorld:
             await self.bind(claim["metadata"]["name"])
 
     async def release_claims(self) -> None:
-        """What the controller of volumes does when no Pod uses a claim any more."""
+        """Act as the PVC protection controller: remove the finalizers of deleted claims."""
         for claim in await self.kube.list("PersistentVolumeClaim", self.namespace):
             if "deletionTimestamp" in claim["metadata"]:
                 merge = {"metadata": {"finalizers": None}}
                 await self.kube.patch("PersistentVolumeClaim", self.namespace, claim["metadata"]["name"], merge)
 
     async def collect_garbage(self, uid: str) -> None:
-        """What the garbage collector does when the owner `uid` is gone."""
+        """Act as the garbage collector: delete the objects owned by `uid`."""
         for (kind, name), obj in (await self.objects()).items():
             if any(o["uid"] == uid for o in obj["metadata"].get("ownerReferences") or ()):
                 await self.kube.delete(kind, self.namespace, name)
 
 
 def install(kubectl: Kubectl) -> None:
-    """Apply the definitions and wait until they are served."""
+    """Apply the CRDs and wait until they are served."""
     kubectl.run("apply", "--server-side", "--force-conflicts", "-f", PROJECT / "crds")
     deadline = time.monotonic() + 30
     while True:
@@ -154,7 +155,7 @@ def install(kubectl: Kubectl) -> None:
 
 @pytest.fixture(scope="session")
 def definitions(kubectl: Kubectl) -> None:
-    """The project's definitions, accepted and served."""
+    """Install the project's CRDs."""
     install(kubectl)
 
 
@@ -163,7 +164,7 @@ async def cluster_world(
     api_server: ApiServer, definitions: None, monkeypatch: pytest.MonkeyPatch
 ) -> AsyncIterator[ClusterWorld]:
     monkeypatch.setenv("KUBECONFIG", str(api_server.kubeconfig))
-    kube = Mortal(connection(api_server.kubeconfig), manager=MANAGER)
+    kube = CrashingKube(connection(api_server.kubeconfig), manager=MANAGER)
     namespace = f"t-{uuid.uuid4().hex[:8]}"
     labels = {"pod-security.kubernetes.io/enforce": "restricted"}
     await kube.create({"kind": "Namespace", "metadata": {"name": namespace, "labels": labels}})

@@ -1,4 +1,4 @@
-"""A real API server with nothing behind it, once per session: what it accepts, refuses and fills in is what counts."""
+"""One real API server per test session, without nodes or controllers, for its validation and defaulting."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 
 @pytest.fixture(scope="session")
 def api_server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[apiserver.ApiServer]:
-    """The server itself: its kubeconfig, and stop and start."""
+    """The API server, which tests can stop and start."""
     try:
         with apiserver.running(tmp_path_factory.mktemp("apiserver")) as server:
             yield server
@@ -36,9 +36,9 @@ def kubectl(api_server: apiserver.ApiServer) -> Kubectl:
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """Tests here stop a controller the way a crash does: in the middle, with connections open.
+    """Ignore warnings about sockets that simulated controller crashes leave open.
 
-    The collector then reports those sockets in whichever test happens to run, which says nothing about that test.
+    The garbage collector reports them during whichever unrelated test happens to be running.
     """
     crashed = pytest.mark.filterwarnings("ignore::pytest.PytestUnraisableExceptionWarning")
     for item in items:

@@ -1,4 +1,4 @@
-"""Requests to the test's API server without a process for each: what kubectl sends, and what it is answered."""
+"""Send kubectl's requests to the test API server directly, without starting a process for each."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Physical Backups and Restores of them on a real API server, and what Jobs, volumes and new clusters do meanwhile."""
+"""Helpers for physical Backups and Restores on a real API server. They simulate Jobs, volumes and new clusters."""
 
 from __future__ import annotations
 
@@ -54,7 +54,7 @@ def restore_of(source: Object, target: str = "again", **more: Any) -> Object:
 
 
 async def hold(world: World, name: str, uid: str, *, policy: str = "Delete") -> None:
-    """What the controller of the new cluster does: the Lease, and the volume that it names."""
+    """Act as the new cluster's reconciler: create the Lease with a restore hold, and the volume that it names."""
     made = lease_codec.to_manifest(
         lease_changes.initial(f"{name}-1", uid),
         cluster=name,

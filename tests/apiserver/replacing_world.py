@@ -1,5 +1,7 @@
-"""A cluster of three that serves on a real API server, for Restores in place: its reconciler and that of the Restore
-work on the same objects, and agents, kubelet and Jobs are played by hand."""
+"""A three-instance cluster on a real API server, for tests of in-place restores.
+
+The cluster and Restore reconcilers work on the same objects. Agents, the kubelet and Jobs are simulated.
+"""
 
 from __future__ import annotations
 
@@ -18,7 +20,7 @@ from matriarch.decide.ha.member import Member
 from matriarch.kube.client import Object
 from matriarch.resources import names
 from matriarch.resources.config import KEY
-from tests.apiserver.backup_world import KEY_TEXT, S3, SYSTEM, Clocked, World
+from tests.apiserver.backup_world import KEY_TEXT, S3, SYSTEM, OffsetClockEnv, World
 
 INSTANCES = ("orders-1", "orders-2", "orders-3")
 GIB = 1 << 30
@@ -34,30 +36,32 @@ RUNNING: Object = {
 }  # fmt: skip
 
 
-class Told(AgentClient):
-    """Agents that answer what a test says, in the place of those in Pods."""
+class FakeAgents(AgentClient):
+    """An agent client that returns the responses that a test has set."""
 
     def __init__(self) -> None:
         super().__init__()
         self.answers: dict[str, Object] = {}
         self.elections: list[str] = []
-        """Who was asked for one."""
+        """The instances that were asked to start an election."""
         self.segment: Object | None = None
-        """What a primary says that ends its segment."""
+        """The primary's response to a request to switch WAL segments."""
 
-    async def status(self, door: AgentCredentials, instance: str, ip: str, *, limit: float) -> dict[str, Any]:
+    async def status(self, credentials: AgentCredentials, instance: str, ip: str, *, limit: float) -> dict[str, Any]:
         if instance not in self.answers:
             raise Unavailable(f"{instance} did not answer")
         return self.answers[instance]
 
     async def end_segment(
-        self, door: AgentCredentials, instance: str, ip: str, *, limit: float = 5.0
+        self, credentials: AgentCredentials, instance: str, ip: str, *, limit: float = 5.0
     ) -> dict[str, Any]:
         if self.segment is None:
             raise Unavailable(f"{instance} did not answer")
         return self.segment
 
-    async def elect(self, door: AgentCredentials, instance: str, ip: str, reason: str, *, limit: float = 1.0) -> None:
+    async def elect(
+        self, credentials: AgentCredentials, instance: str, ip: str, reason: str, *, limit: float = 1.0
+    ) -> None:
         self.elections.append(instance)
 
 
@@ -66,18 +70,18 @@ class Orders:
     """The cluster `orders`. `restarted` counts incarnations."""
 
     world: World
-    agents: Told
+    agents: FakeAgents
     restarted: int = 0
     gone: list[str] = field(default_factory=list)
-    """Pods in the order in which they went."""
+    """The names of deleted Pods, in order of deletion."""
 
     async def reconcile(self, times: int = 1) -> None:
-        """The DatabaseCluster's controller looks; what goes is noted."""
+        """Reconcile the DatabaseCluster, and record which Pods are deleted."""
         for _ in range(times):
             before = await self.pods()
             await reconcile_cluster(Key("DatabaseCluster", self.world.namespace, "orders"), self.world.env)
             self.gone += sorted(set(before) - set(await self.pods()))
-        await hear(self.world)
+        await apply_gate_config(self.world)
 
     async def pods(self) -> list[str]:
         found = await self.world.kube.list("Pod", self.world.namespace, names.selector("orders"))
@@ -92,7 +96,7 @@ class Orders:
         return lease_codec.from_manifest(await self.lease_object()).state
 
     async def swap(self, derive: Callable[[LeaseState], LeaseState]) -> None:
-        """What an agent does."""
+        """Update the Lease state, as an agent would."""
         found = await self.lease_object()
         before = lease_codec.from_manifest(found).state
         text = lease_codec.encode(lease_changes.revised(before, derive(before)))
@@ -102,37 +106,37 @@ class Orders:
     async def condition(self, kind: str) -> tuple[str, str, str] | None:
         found = await self.world.kube.get("DatabaseCluster", self.world.namespace, "orders")
         assert found is not None
-        one = next((c for c in (found.get("status") or {}).get("conditions") or () if c["type"] == kind), None)
-        return (one["status"], one["reason"], one["message"]) if one is not None else None
+        condition = next((c for c in (found.get("status") or {}).get("conditions") or () if c["type"] == kind), None)
+        return (condition["status"], condition["reason"], condition["message"]) if condition is not None else None
 
     async def policies(self) -> dict[str, str | None]:
-        """Deletion policy that volumes and Lease carry."""
+        """Return the deletion policy of each volume and of the Lease."""
         claims = await self.world.kube.list("PersistentVolumeClaim", self.world.namespace, names.selector("orders"))
         found = {}
         for obj in (*claims, await self.lease_object()):
-            notes = obj["metadata"].get("annotations") or {}
-            found[f"{obj['kind']} {obj['metadata']['name']}"] = notes.get(names.DELETION_POLICY)
+            annotations = obj["metadata"].get("annotations") or {}
+            found[f"{obj['kind']} {obj['metadata']['name']}"] = annotations.get(names.DELETION_POLICY)
         return found
 
     async def start(self) -> None:
-        """Kubelets start what is there, and the agents of before say so."""
+        """Act as the kubelet: report every existing Pod as running."""
         for number, name in enumerate(await self.pods(), 1):
             status = {**RUNNING, "podIP": f"10.0.0.{number}", "podIPs": [{"ip": f"10.0.0.{number}"}]}
             await self.world.kube.patch("Pod", self.world.namespace, name, {"status": status}, subresource="status")
 
     async def bootstrap(self, system: str) -> None:
-        """The agent of the bootstrap instance leads on what is there; the others follow, and vote."""
+        """Make the bootstrap instance the primary and the other instances voters, as their agents would."""
         self.restarted += 1
         state = await self.lease()
-        me, *others = (
+        primary, *others = (
             Member(name, f"{self.restarted}-{name}")
             for name in sorted(INSTANCES, key=lambda i: (i != state.bootstrap, i))
         )
-        await self.swap(lambda s: lease_changes.bootstrapped(s, me, system, "n", promises=[s.epoch + 1]))
+        await self.swap(lambda s: lease_changes.bootstrapped(s, primary, system, "n", promises=[s.epoch + 1]))
         await self.swap(lambda s: lease_changes.set_voters(lease_changes.mark_opened(s), "quorum", others, 1))
 
     async def answer(self, *, free: int = 10 * GIB, kept: tuple[str, ...] = ()) -> None:
-        """As the agents of a cluster at work would."""
+        """Make the agents report a healthy cluster."""
         state = await self.lease()
         assert state.holder is not None
         streams = [
@@ -152,28 +156,34 @@ class Orders:
         }
         holder = {"role": "primary", "incarnation": state.holder.incarnation, "streams": streams}
         self.agents.answers[state.holder.instance] = {**common, **holder, "kept_data": list(kept)}
-        await hear(self.world)
+        await apply_gate_config(self.world)
 
 
-async def hear(world: World) -> None:
-    """Agents take on their configuration, as far as clients are concerned."""
+async def apply_gate_config(world: World) -> None:
+    """Make the agents open or close their connection gates according to the ConfigMap."""
     found = await world.kube.get("ConfigMap", world.namespace, names.config("orders"))
     document = json.loads(found["data"][KEY]) if found is not None else {}
-    assert isinstance(world.env.agents, Told)
+    assert isinstance(world.env.agents, FakeAgents)
     for answer in world.env.agents.answers.values():
         answer["closed_by"] = answer["told_closed_by"] = document.get("closed_by", "")
         answer["lets_in"] = not answer["closed_by"]
 
 
 async def orders_of(world: World, **spec: Any) -> Orders:
-    """The cluster, made by its reconciler, with a store and its key; it serves."""
-    agents = Told()
-    world.env = Clocked(world.kube, agents, world.env.recorder, world.env.queue, world.env.settings)
+    """Create a cluster with a backup store and key, and reconcile it until it is available."""
+    agents = FakeAgents()
+    world.env = OffsetClockEnv(world.kube, agents, world.env.recorder, world.env.queue, world.env.settings)
     await world.credentials()
     await world.make("Secret", "orders-backup-key", stringData={"key": KEY_TEXT})
-    wanted: Object = {"version": "17", "instances": 3, "storage": {"size": "20Gi"}, "backup": {"stores": [S3]}, **spec}
-    wanted = {key: value for key, value in wanted.items() if value is not None}
-    await world.make("DatabaseCluster", "orders", wanted)
+    cluster_spec: Object = {
+        "version": "17",
+        "instances": 3,
+        "storage": {"size": "20Gi"},
+        "backup": {"stores": [S3]},
+        **spec,
+    }
+    cluster_spec = {key: value for key, value in cluster_spec.items() if value is not None}
+    await world.make("DatabaseCluster", "orders", cluster_spec)
     orders = Orders(world, agents)
     await orders.reconcile(2)
     await orders.bootstrap(SYSTEM)

@@ -1,4 +1,4 @@
-"""The ground and the product for end-to-end tests: a local Kubernetes, the images, the operator, clusters to use."""
+"""Fixtures for end-to-end tests: a local Kubernetes, the images, the operator and database clusters."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ NAME = os.environ.get("TEST_CLUSTER", "test")
 
 @pytest.fixture(scope="session")
 def ground() -> Iterator[cluster.Ground]:
-    """A Kubernetes of three nodes of the tests' own; stays up afterwards when KEEP is set."""
+    """A dedicated three-node Kubernetes cluster. It keeps running afterwards if KEEP is set."""
     try:
         yield cluster.up(NAME)
     except DevError as e:
@@ -40,7 +40,7 @@ def kubectl(ground: cluster.Ground) -> Kubectl:
 
 @pytest.fixture(scope="session")
 def nodes(ground: cluster.Ground) -> Nodes:
-    """The faults of machines; tests that need them are skipped on a cluster that runs elsewhere."""
+    """Node fault injection. Tests that need it are skipped on an external cluster."""
     if ground.nodes is None:
         pytest.skip("faults of nodes need the local Kubernetes")
     return ground.nodes
@@ -48,8 +48,8 @@ def nodes(ground: cluster.Ground) -> Nodes:
 
 @pytest.fixture
 def lawful(ground: cluster.Ground, orders: Cluster, artifacts: Path) -> Iterator[None]:
-    """The shared cluster's agents keep to the protocol while a test strikes them: their transitions are replayed."""
-    if ground.nodes is None:  # the logs of pods that are gone are not to be had elsewhere
+    """Replay the state transitions of the shared cluster's agents after a test, and check them against the protocol."""
+    if ground.nodes is None:  # an external cluster keeps no logs of deleted Pods
         yield
         return
     with PodLogs(ground.nodes.cluster.folder, orders.namespace, artifacts / "transitions") as logs:
@@ -59,8 +59,8 @@ def lawful(ground: cluster.Ground, orders: Cluster, artifacts: Path) -> Iterator
 
 @pytest.fixture(scope="session")
 def operator(ground: cluster.Ground, kubectl: Kubectl, name_of_18: str) -> Operator:
-    """The operator of the present sources, installed by its chart."""
-    with lock(STATE / f"install-{NAME}.lock"):  # of tests side by side each process comes here
+    """The operator, built from the working tree and installed with its chart."""
+    with lock(STATE / f"install-{NAME}.lock"):  # every parallel test worker runs this fixture
         install.Helm(ground.kubeconfig).install(install.values(ground.load_images() | {"postgres-18": name_of_18}))
     return Operator(kubectl)
 

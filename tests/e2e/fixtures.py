@@ -26,7 +26,7 @@ ARTIFACTS = Path(os.environ.get("ARTIFACTS", PROJECT / "build" / "e2e"))
 
 @pytest.fixture(scope="session")
 def artifacts() -> Path:
-    """What is left for the person who reads a failure."""
+    """The directory for logs and other diagnostics of failed tests."""
     ARTIFACTS.mkdir(parents=True, exist_ok=True)
     return ARTIFACTS
 
@@ -39,7 +39,7 @@ class Operator:
     namespace: str = NAMESPACE
 
     def active(self) -> str:
-        """Name of the pod that acts, "" while none does."""
+        """Return the name of the leader Pod, or "" if there is none."""
         return active_operator(self.kubectl, self.namespace)
 
     def deployment(self) -> str:
@@ -50,13 +50,13 @@ class Operator:
     def away(self) -> Iterator[None]:
         """No operator runs inside the block."""
         name = self.deployment()
-        wanted = self.kubectl.need("deployment", name, self.namespace)["spec"]["replicas"]
+        replicas = self.kubectl.need("deployment", name, self.namespace)["spec"]["replicas"]
         self._scale(name, 0)
         try:
             wait("no operator", lambda: not self.kubectl.list("pod", self.namespace, OPERATOR) or None, timeout=60)
             yield
         finally:
-            self._scale(name, wanted)
+            self._scale(name, replicas)
             self.kubectl.run("rollout", "status", f"deployment/{name}", "-n", self.namespace, timeout=120)
 
     def _scale(self, name: str, replicas: int) -> None:
@@ -64,19 +64,19 @@ class Operator:
 
 
 def _make_namespace(kubectl: Kubectl, name: str) -> str:
-    """When all nodes are there again that a test before took away: else the next one's Pods stand on one of them."""
+    """Create a namespace once all nodes have recovered from earlier tests, so that its Pods can spread over them."""
 
     def ready() -> bool | None:
         return all(holds(node, "Ready") for node in kubectl.list("node")) or None
 
-    with contextlib.suppress(DevError):  # of somebody's own cluster one may be away for long
+    with contextlib.suppress(DevError):  # a user's own cluster may have a node that stays unready
         wait("all nodes", ready, timeout=90)
     return own_namespace(kubectl, name, empty=True, **{"pod-security.kubernetes.io/enforce": "restricted"})
 
 
 @pytest.fixture
 def namespace(kubectl: Kubectl, operator: Operator, request: pytest.FixtureRequest) -> Iterator[str]:
-    """An empty namespace of its own, where only restricted pods may run; removed with all that is in it."""
+    """A fresh namespace that admits only restricted Pods. It is deleted after the test."""
     stem = re.sub(r"[^a-z0-9]+", "-", request.node.name.lower()).strip("-")[:40].strip("-")
     name = _make_namespace(kubectl, f"{stem}-{uuid.uuid4().hex[:6]}")
     yield name
@@ -86,7 +86,7 @@ def namespace(kubectl: Kubectl, operator: Operator, request: pytest.FixtureReque
 
 @pytest.fixture(scope="session")
 def orders(kubectl: Kubectl, operator: Operator) -> Iterator[Cluster]:
-    """One cluster of three for all tests that leave it whole; each waits first until it is."""
+    """A shared three-instance cluster. Each test must wait until it is ready, and leave it intact."""
     namespace = _make_namespace(kubectl, SHARED)
     cluster = Cluster(kubectl, namespace, "orders")
     cluster.apply()
@@ -98,9 +98,9 @@ def orders(kubectl: Kubectl, operator: Operator) -> Iterator[Cluster]:
 
 @pytest.hookimpl(wrapper=True, tryfirst=True)
 def pytest_runtest_makereport(item: pytest.Item) -> Generator[None, pytest.TestReport, pytest.TestReport]:
-    """After a failure, everything that tells why is written below `ARTIFACTS`."""
+    """Write diagnostics to `ARTIFACTS` after a failure."""
     report = yield
     if report.failed and isinstance(found := item.funcargs.get("kubectl"), Kubectl):  # type: ignore[attr-defined]
-        spaces = {SHARED, NAMESPACE, item.funcargs.get("namespace")} - {None}  # type: ignore[attr-defined]
-        dump(found, sorted(spaces), ARTIFACTS / re.sub(r"[^\w.-]+", "-", f"{item.name}-{report.when}"))
+        namespaces = {SHARED, NAMESPACE, item.funcargs.get("namespace")} - {None}  # type: ignore[attr-defined]
+        dump(found, sorted(namespaces), ARTIFACTS / re.sub(r"[^\w.-]+", "-", f"{item.name}-{report.when}"))
     return report

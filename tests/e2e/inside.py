@@ -1,4 +1,4 @@
-"""What tests do inside of one instance: its volume's files, its processes, its database as a superuser."""
+"""Access an instance from inside: the files on its volume, its processes, and its database as the superuser."""
 
 from __future__ import annotations
 
@@ -25,24 +25,24 @@ class Inside:
     instance: str
 
     def run(self, *command: str, timeout: float = 60) -> str:
-        """What a command inside of the container printed."""
-        where = (self.instance, "-n", self.cluster.namespace)
-        return self.cluster.kubectl.run("exec", *where, "--", *command, timeout=timeout).strip()
+        """Run a command in the container, and return its output."""
+        pod_arguments = (self.instance, "-n", self.cluster.namespace)
+        return self.cluster.kubectl.run("exec", *pod_arguments, "--", *command, timeout=timeout).strip()
 
     def python(self, code: str, timeout: float = 60) -> str:
         return self.run("python3", "-c", code, timeout=timeout)
 
     def sql(self, statement: str, database: str = "app", timeout: float = 60) -> str:
-        """As the superuser over the local socket; rows as psql prints them unaligned."""
+        """Run a statement as the superuser over the local socket, and return psql's unaligned output."""
         return self.run(*PSQL, "-d", database, "-c", statement, timeout=timeout)
 
     def processes(self, word: str) -> list[Process]:
-        """Those of PostgreSQL whose title has `word`, as this machine sees them."""
+        """Return the PostgreSQL processes whose title contains `word`, with their PIDs on the host."""
         found = pod_processes(self.cluster.pod(self.instance)["metadata"]["uid"])
         return [p for p in found if p.name == "postgres" and word in _title(p.pid)]
 
     def signal(self, word: str, number: signal.Signals) -> None:
-        """To each process of PostgreSQL whose title has `word`; there must be one."""
+        """Signal each PostgreSQL process whose title contains `word`. Fail if there is none."""
         found = self.processes(word)
         if not found:
             raise DevError(f"no process of {self.instance} is called {word}")
@@ -50,11 +50,11 @@ class Inside:
             os.kill(process.pid, number)
 
     def free(self) -> int:
-        """Bytes that are free on its volume."""
+        """Return the free space on the volume, in bytes."""
         return int(self.python(f"import os; s = os.statvfs('{VOLUME}'); print(s.f_bavail * s.f_frsize)"))
 
     def occupy(self, leave: int) -> None:
-        """A stranger's file on the volume that leaves `leave` bytes free."""
+        """Fill the volume with an unrelated file, leaving `leave` bytes free."""
         code = (
             f"import os; s = os.statvfs('{VOLUME}'); n = s.f_bavail * s.f_frsize - {leave}\n"
             f"f = open('{VOLUME}/stranger', 'ab'); os.posix_fallocate(f.fileno(), f.tell(), n)"
@@ -65,7 +65,7 @@ class Inside:
         self.run("rm", "-f", f"{VOLUME}/stranger")
 
     def status(self) -> Object:
-        """Its part of the DatabaseCluster's status."""
+        """Return this instance's entry in the DatabaseCluster's status."""
         found = [i for i in self.cluster.status()["instanceStatuses"] if i["name"] == self.instance]
         return dict(found[0])
 
@@ -79,36 +79,38 @@ def _title(pid: int) -> str:
 
 
 def condition_of(cluster: Cluster, kind: str) -> Object:
-    """One of its conditions, empty when it has none of that type."""
+    """Return the cluster's condition of this type, or {} if it has none."""
     return next((dict(c) for c in cluster.status().get("conditions", []) if c["type"] == kind), {})
 
 
 def wait_condition(
     cluster: Cluster, kind: str, reason: str, *, status: str | None = None, timeout: float = 60
 ) -> Object:
-    """Until the condition has this reason (and status)."""
+    """Wait until the condition has this reason and, if given, this status."""
 
-    def seen() -> Object | None:
+    def matching_condition() -> Object | None:
         found = condition_of(cluster, kind)
         return found if found.get("reason") == reason and status in (None, found.get("status")) else None
 
-    return wait(f"{kind} of {cluster.name} with reason {reason}", seen, timeout=timeout, show=cluster.describe)
+    return wait(
+        f"{kind} of {cluster.name} with reason {reason}", matching_condition, timeout=timeout, show=cluster.describe
+    )
 
 
 def wait_archived(cluster: Cluster, *, timeout: float = 240, poll: float = 1.0) -> None:
-    """Until all that is committed now is in the archive. Any LSN that is new in the status may be older than that."""
+    """Wait until all commits so far are archived. A change of the LSN in the status would not prove that."""
     # This is a write, without which an idle cluster would keep its segment open.
     written = parse_lsn(str(cluster.database().value("SELECT pg_logical_emit_message(true, 'test', '')::text")))
 
     def stored() -> bool | None:
-        told = (cluster.status().get("walArchive") or {}).get("lastLsn")
-        return (told is not None and parse_lsn(told) >= written) or None
+        archived_lsn = (cluster.status().get("walArchive") or {}).get("lastLsn")
+        return (archived_lsn is not None and parse_lsn(archived_lsn) >= written) or None
 
     wait("all WAL until now in the archive", stored, timeout=timeout, poll=poll, show=cluster.describe)
 
 
 def events(cluster: Cluster, reason: str) -> list[str]:
-    """Messages of its Events with this reason."""
+    """Return the messages of the cluster's Events with this reason."""
     uid = (cluster.get() or {})["metadata"]["uid"]
     found = cluster.kubectl.list("event", cluster.namespace)
     return [e["message"] for e in found if e["reason"] == reason and e["involvedObject"].get("uid") == uid]
@@ -120,6 +122,6 @@ def lose_instances(cluster: Cluster, *instances: str) -> None:
     for process in found:
         with contextlib.suppress(ProcessLookupError):
             os.kill(process.pid, signal.SIGSTOP)
-    here = ("-n", cluster.namespace)
-    cluster.kubectl.run("delete", "pvc", *instances, *here, "--wait=false")
-    cluster.kubectl.run("delete", "pod", *instances, *here, "--grace-period=0", "--force")
+    namespace_option = ("-n", cluster.namespace)
+    cluster.kubectl.run("delete", "pvc", *instances, *namespace_option, "--wait=false")
+    cluster.kubectl.run("delete", "pod", *instances, *namespace_option, "--grace-period=0", "--force")

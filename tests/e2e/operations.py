@@ -14,13 +14,13 @@ from dev.clients.product import Cluster
 from dev.kubebox.node import PAUSE
 
 
-def another(orders: Cluster) -> str:
+def pick_replica(orders: Cluster) -> str:
     primary = orders.primary
     return next(str(i["name"]) for i in orders.status()["instanceStatuses"] if i["name"] != primary)
 
 
 def application(replicas: int) -> Object:
-    """Pods that have nothing to do, under the label that a Restore names."""
+    """Return a Deployment of idle Pods, with the label that a Restore selects."""
     secure = {
         "runAsNonRoot": True, "runAsUser": 1000, "allowPrivilegeEscalation": False, "capabilities": {"drop": ["ALL"]},
         "seccompProfile": {"type": "RuntimeDefault"},
@@ -57,18 +57,20 @@ def maintain(cluster, *arguments):
 
 
 def drill(kubectl: Kubectl, namespace: str, schedule: str) -> Object:
-    """One drill on demand; the schedule when it is over."""
-    wish = uuid.uuid4().hex[:8]
-    kubectl.patch("backupschedule", schedule, namespace, {"metadata": {"annotations": {"matriarch.dev/drill": wish}}})
+    """Request a drill, wait until it has finished, and return the schedule."""
+    request_id = uuid.uuid4().hex[:8]
+    kubectl.patch(
+        "backupschedule", schedule, namespace, {"metadata": {"annotations": {"matriarch.dev/drill": request_id}}}
+    )
 
-    def over() -> Object | None:
+    def finished() -> Object | None:
         found = kubectl.need("backupschedule", schedule, namespace)
         drills = found.get("status", {}).get("drill") or {}
-        return found if drills.get("handled") == wish and not drills.get("active") else None
+        return found if drills.get("handled") == request_id and not drills.get("active") else None
 
     def show() -> str:
         jobs = kubectl.list("job", namespace, "matriarch.dev/job=drill")
         pods = kubectl.list("pod", namespace, "matriarch.dev/job=drill")
         return str([j.get("status") for j in jobs]) + str([p.get("status") for p in pods])
 
-    return wait(f"drill {wish} of {schedule}", over, timeout=300, show=show)
+    return wait(f"drill {request_id} of {schedule}", finished, timeout=300, show=show)

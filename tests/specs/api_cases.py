@@ -1,4 +1,4 @@
-"""Specs and the exact words that users get for the bad ones: one table for the API server and for the Python twins."""
+"""Valid specs, and invalid ones with their exact messages. Tests of the CRDs and of the Python rules share them."""
 
 from __future__ import annotations
 
@@ -106,7 +106,7 @@ GOOD: tuple[tuple[str, str, Object], ...] = (
     ),
     ("one instance", "DatabaseCluster", {"instances": 1}),
     ("names like PostgreSQL's", "DatabaseCluster", {"bootstrap": {"database": "pg_x", "owner": "Postgres"}}),
-    ("older word", "DatabaseCluster", {"replication": {"mode": "master-slave"}}),
+    ("older alias", "DatabaseCluster", {"replication": {"mode": "master-slave"}}),
     ("async", "DatabaseCluster", {"replication": {"sync": {"mode": "async"}}}),
     (
         "forced without the archive that can't be read",
@@ -187,19 +187,19 @@ GOOD: tuple[tuple[str, str, Object], ...] = (
         },
     ),
     (
-        "plaintext in so many words",
+        "explicitly accepted plaintext",
         "DatabaseCluster",
         {"backup": {"stores": [{"name": "s", "s3": S3}], "encryption": {"disabled": "i-accept-plaintext-backups"}}},
     ),
-    ("by hand", "Backup", {}),
-    ("by hand, all fields", "Backup", {"method": "logical", "store": "s3", "target": "primary"}),
-    ("by hand, physical", "Backup", {"method": "physical"}),
-    ("by hand, incremental", "Backup", {"method": "physical", "incremental": {}}),
-    ("by hand, in a directory", "Backup", {"format": "directory", "jobs": 4}),
-    ("by hand, slowly", "Backup", {"maxRate": "1Mi"}),
+    ("manual backup", "Backup", {}),
+    ("manual, all fields", "Backup", {"method": "logical", "store": "s3", "target": "primary"}),
+    ("manual, physical", "Backup", {"method": "physical"}),
+    ("manual, incremental", "Backup", {"method": "physical", "incremental": {}}),
+    ("manual, directory format", "Backup", {"format": "directory", "jobs": 4}),
+    ("manual, rate-limited", "Backup", {"maxRate": "1Mi"}),
     ("schedule", "BackupSchedule", {}),
     (
-        "schedule and drill, slowly",
+        "schedule and drill, rate-limited",
         "BackupSchedule",
         {"maxRate": "20M", "drill": {"cron": "0 5 * * 0", "maxRate": "1Gi"}},
     ),
@@ -233,7 +233,7 @@ GOOD: tuple[tuple[str, str, Object], ...] = (
         },
     ),
     ("restore", "Restore", {}),
-    ("restore, slowly", "Restore", {"maxRate": "20Mi"}),
+    ("restore, rate-limited", "Restore", {"maxRate": "20Mi"}),
     ("restore in place", "Restore", {"inPlace": {"confirm": "copy"}}),
     (
         "restore in place, the application stopped",

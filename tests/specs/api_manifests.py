@@ -1,4 +1,4 @@
-"""The smallest object of each kind, what tests change in it, and a case of what the API refuses."""
+"""Minimal manifests of each kind, helpers to modify them, and the type that describes a rejected spec."""
 
 from __future__ import annotations
 
@@ -63,7 +63,10 @@ def merged(base: Object, change: Object) -> Object:
 
 @dataclass(frozen=True)
 class Bad:
-    """`field` and `message` are what the API server reports; `twin` is false where only it can know."""
+    """A rejected spec.
+
+    `field` and `message` are what the API server reports. `twin` is false if the rule has no Python equivalent.
+    """
 
     what: str
     kind: str
@@ -71,9 +74,9 @@ class Bad:
     field: str
     message: str
     name: str = "orders"
-    old: Object | None = None  # the change that the stored object was made with; None: creation
+    old: Object | None = None  # the change that the existing object was created with; None tests a creation
     twin: bool = True
-    removed: tuple[str, ...] = ()  # fields of the stored spec that the change takes away
+    removed: tuple[str, ...] = ()  # fields that the update removes from the existing spec
 
 
 def cluster(what: str, change: Object, where: str, message: str, **more: Any) -> Bad:

@@ -1,4 +1,4 @@
-"""What the API refuses of Backups, of their schedules, and of Restores."""
+"""Backup, BackupSchedule and Restore specs that the API server refuses."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from tests.specs.api_manifests import GCS, S3, Bad
 
 BACKUPS: tuple[Bad, ...] = (
     Bad(
-        "a backup made into another",
+        "a changed backup spec",
         "Backup",
         {"store": "other"},
         "spec",
@@ -91,7 +91,7 @@ BACKUPS: tuple[Bad, ...] = (
         for line in ("0 0 30 2 *", "0 0 31 feb *", "15 3 30,31 02 *", "0 0 31 4,6,9,11 *", "0 0 31 NOV *")
     ),
     Bad(
-        "restore of nothing",
+        "restore without a source",
         "Restore",
         {"source": {"backup": None}},
         "spec.source",
@@ -99,7 +99,7 @@ BACKUPS: tuple[Bad, ...] = (
         " and store (a backup in a store)",
     ),
     Bad(
-        "restore of two things",
+        "restore with two sources",
         "Restore",
         {"source": {"store": {"s3": S3}}},
         "spec.source",
@@ -107,28 +107,28 @@ BACKUPS: tuple[Bad, ...] = (
         " and store (a backup in a store)",
     ),
     Bad(
-        "restore from a store of no kind",
+        "restore from a store without a type",
         "Restore",
         {"source": {"backup": None, "store": {}}},
         "spec.source.store",
         "set exactly one of s3, gcs, azure and local",
     ),
     Bad(
-        "restore from a claim that is yet to be made",
+        "restore from a store without an existing claim",
         "Restore",
         {"source": {"backup": None, "store": {"local": {"size": "1Gi"}}}},
         "spec.source.store",
         "a restore reads an existing volume: set local.claimName",
     ),
     Bad(
-        "restore of a bucket at Google as it was",
+        "restore from a past state of a Google bucket",
         "Restore",
         {"source": {"backup": None, "store": {"gcs": GCS, "asOf": "2026-03-01T14:05:00Z"}}},
         "spec.source.store.asOf",
         "asOf requires s3: other kinds of store can be read only in their current state",
     ),
     Bad(
-        "restore of a volume as it was",
+        "restore from a past state of a volume",
         "Restore",
         {"source": {"backup": None, "store": {"local": {"claimName": "x"}, "asOf": "2026-03-01T14:05:00Z"}}},
         "spec.source.store.asOf",
@@ -159,7 +159,7 @@ BACKUPS: tuple[Bad, ...] = (
         " Remove it from parameters",
     ),
     Bad(
-        "restore for an owner that is PostgreSQL's",
+        "restore with a reserved owner name",
         "Restore",
         {"target": {"overrides": {"bootstrap": {"owner": "postgres"}}}},
         "spec.target.overrides.bootstrap.owner",
@@ -167,7 +167,7 @@ BACKUPS: tuple[Bad, ...] = (
         " matriarch_, because PostgreSQL and Matriarch reserve these names: choose another name",
     ),
     Bad(
-        "restore in place without the right word",
+        "restore in place with the wrong confirmation",
         "Restore",
         {"inPlace": {"confirm": "yes"}},
         "spec.inPlace.confirm",
@@ -223,7 +223,7 @@ BACKUPS: tuple[Bad, ...] = (
         "overrides are for a new cluster: with inPlace, edit the DatabaseCluster instead",
     ),
     Bad(
-        "an application by a label that cannot be",
+        "an invalid application label",
         "Restore",
         {"inPlace": {"confirm": "copy", "applicationSelector": {"matchLabels": {"app=shop": "x"}}}},
         "spec.inPlace.applicationSelector.matchLabels",

@@ -1,4 +1,4 @@
-"""What else the API refuses of a DatabaseCluster: versions, storage, names, parameters, stores, its pooler."""
+"""Other DatabaseCluster specs that the API server refuses: versions, storage, names, parameters, stores and poolers."""
 
 from __future__ import annotations
 
@@ -252,7 +252,7 @@ CLUSTERS: tuple[Bad, ...] = (
         " use a value such as 512Mi",
     ),
     cluster(
-        "a store of no kind",
+        "a store without a type",
         _store(),
         "spec.backup.stores[0]",
         "set exactly one of s3, gcs, azure and local",
@@ -276,7 +276,7 @@ CLUSTERS: tuple[Bad, ...] = (
         "set exactly one of s3, gcs, azure and local",
     ),
     cluster(
-        "a bucket that Google would not make",
+        "an invalid Google bucket name",
         _store(gcs={"bucket": "my-google-backups"}),
         "spec.backup.stores[0].gcs.bucket",
         "Google does not allow bucket names that begin with goog or contain google: name an existing bucket",
@@ -312,14 +312,14 @@ CLUSTERS: tuple[Bad, ...] = (
         NO_ARCHIVE_STORE,
     ),
     cluster(
-        "an archive that is too slow for anything",
+        "an archive rate below the minimum",
         {"backup": {"stores": [{"name": "main", "s3": S3}], "walArchive": {"store": "main", "maxRate": "100k"}}},
         "spec.backup.walArchive.maxRate",
         "maxRate is in bytes per second and must be at least 1Mi: at a lower rate, archiving cannot keep up with"
         " writes",
     ),
     cluster(
-        "less memory than a Job has anyhow",
+        "Job memory below the default",
         {"backup": {"stores": [{"name": "main", "s3": S3}], "jobMemory": "255Mi"}},
         "spec.backup.jobMemory",
         "jobMemory must be at least 256Mi, the minimum for every Job: set a larger value, such as 2Gi, or remove it",

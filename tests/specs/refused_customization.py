@@ -1,4 +1,4 @@
-"""What the API refuses of a DatabaseCluster's metadata, Services, variables, sidecars and volumes."""
+"""Metadata, Services, variables, sidecars and volumes of a DatabaseCluster that the API server refuses."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What the API refuses of how a DatabaseCluster replicates, within itself and from another site."""
+"""Replication and replica cluster settings that the API server refuses."""
 
 from __future__ import annotations
 
@@ -68,27 +68,27 @@ REPLICATION: tuple[Bad, ...] = (
         " or remove promotionToken if the source is lost",
     ),
     cluster(
-        "a part of a token",
+        "a truncated token",
         {"replica": {**REPLICA, "enabled": False, "promotionToken": DEMOTION_TOKEN[:-1]}},
         "spec.replica.promotionToken",
         "promotionToken is not a demotion token: copy the complete status.demotionToken of the demoted cluster",
     ),
     cluster(
-        "a replica cluster that follows nothing",
+        "a replica cluster without a source",
         {"replica": {"enabled": True, "source": {}}},
         "spec.replica.source",
         "replica.source names nothing to follow: set host (a server to stream from), archive (its WAL archive), or"
         " both",
     ),
     cluster(
-        "a source's host without what opens it",
+        "a source host without credentials",
         {"replica": {"enabled": True, "source": {"host": "orders-rw.prod.svc"}}},
         "spec.replica.source",
         "host and secret must be set together: the Secret holds the credentials for that server, and an archive has"
         " its own",
     ),
     cluster(
-        "a port of no host",
+        "a port without a host",
         {"replica": {"enabled": True, "source": {"port": 5433, "archive": SOURCE_ARCHIVE}}},
         "spec.replica.source",
         "port, user and sslMode require host: set host, or remove them",
@@ -131,7 +131,7 @@ REPLICATION: tuple[Bad, ...] = (
         " <cluster>-<instances>, and not spec.primary",
     ),
     cluster(
-        "a delay of the wanted primary",
+        "a delay of the requested primary",
         {"primary": "orders-3", "replication": {"delayed": [{"instance": "orders-3", "delaySeconds": 60}]}},
         "spec.replication.delayed",
         "delayed names an instance that this cluster does not have, or the requested primary: name <cluster>-1 to"
@@ -174,7 +174,7 @@ REPLICATION: tuple[Bad, ...] = (
         CASCADING_TOO_MANY,
     ),
     cluster(
-        "nobody left to cascade from",
+        "no instance left to cascade from",
         {"instances": 2, "replication": {"cascading": [{"instance": "orders-2"}]}},
         "spec.replication.cascading",
         CASCADING_TOO_MANY,

@@ -1,4 +1,4 @@
-"""What the API refuses of a DatabaseCluster's autoscaling and cache."""
+"""Autoscaling and cache settings that the API server refuses."""
 
 from __future__ import annotations
 

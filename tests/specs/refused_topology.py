@@ -1,4 +1,4 @@
-"""What the API refuses of a multi-primary or sharded DatabaseCluster."""
+"""Multi-primary and sharded DatabaseCluster specs that the API server refuses."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The contract of the conditions, row by row: what stands in a status, and what Flux, Helm and Argo CD make of it."""
+"""The contract for conditions: a table of statuses, and how Flux, Helm and Argo CD assess each one."""
 
 from __future__ import annotations
 
@@ -30,24 +30,24 @@ class Row:
     kstatus: str
     argo: str
     message: str
-    """Argo's."""
+    """The health message that Argo CD shows."""
     kind: str = "DatabaseCluster"
     metadata: Object = field(default_factory=dict)
 
     def object(self) -> Object:
         """The whole resource."""
-        made: Object = {
+        resource: Object = {
             "apiVersion": "matriarch.dev/v1alpha1",
             "kind": self.kind,
             "metadata": {"name": "orders", "namespace": "prod", "generation": 2, **self.metadata},
             "spec": {},
         }
         if self.status is not None:
-            made["status"] = copy.deepcopy(self.status)
-        return made
+            resource["status"] = copy.deepcopy(self.status)
+        return resource
 
 
-def _seen(*conditions: Object, generation: int = 2) -> Object:
+def _status(*conditions: Object, generation: int = 2) -> Object:
     return {"observedGeneration": generation, "conditions": list(conditions)}
 
 
@@ -56,7 +56,7 @@ ROWS: tuple[Row, ...] = (
     Row("just created", {"observedGeneration": -1}, "InProgress", "Progressing", NOT_YET),
     Row(
         "hibernated",
-        _seen(
+        _status(
             condition("Ready", "True", "Hibernated", "asleep"),
             condition("Available", "False", "Hibernated", "no instance"),
             condition("Hibernated", "True", "Hibernated", "no instance"),
@@ -67,14 +67,14 @@ ROWS: tuple[Row, ...] = (
     ),
     Row(
         "changed, not seen yet",
-        _seen(condition("Ready", "True", "AllInstancesReady", "fine", seen=1), generation=1),
+        _status(condition("Ready", "True", "AllInstancesReady", "fine", seen=1), generation=1),
         "InProgress",
         "Progressing",
         NOT_YET,
     ),
     Row(
         "working, first time",
-        _seen(
+        _status(
             condition("Ready", "False", "Creating", "Making three instances."),
             condition("Reconciling", "True", "Creating", "Making three instances."),
         ),
@@ -84,7 +84,7 @@ ROWS: tuple[Row, ...] = (
     ),
     Row(
         "working, nothing known yet",
-        _seen(
+        _status(
             condition("Ready", "Unknown", "Creating", "Starting."),
             condition("Reconciling", "True", "Creating", "Starting."),
         ),
@@ -94,7 +94,7 @@ ROWS: tuple[Row, ...] = (
     ),
     Row(
         "healthy",
-        _seen(
+        _status(
             condition("Ready", "True", "AllInstancesReady", "orders-1 is primary."),
             condition("Available", "True", "PrimaryServes"),
         ),
@@ -104,7 +104,7 @@ ROWS: tuple[Row, ...] = (
     ),
     Row(
         "rolling change, still serving",
-        _seen(
+        _status(
             condition("Ready", "False", "RollingUpdate", "Restarting orders-2."),
             condition("Available", "True", "PrimaryServes", "orders-1 takes writes."),
             condition("Reconciling", "True", "RollingUpdate", "Restarting orders-2."),
@@ -115,7 +115,7 @@ ROWS: tuple[Row, ...] = (
     ),
     Row(
         "failover running",
-        _seen(
+        _status(
             condition("Ready", "False", "FailingOver", "orders-1 does not serve."),
             condition("Available", "False", "FailingOver", "orders-1 does not serve."),
             condition("Reconciling", "True", "FailingOver", "orders-1 does not serve."),
@@ -125,8 +125,8 @@ ROWS: tuple[Row, ...] = (
         "orders-1 does not serve.",
     ),
     Row(
-        "needs a person",
-        _seen(
+        "needs manual intervention",
+        _status(
             condition("Ready", "False", "UnknownParameter", "parameter wrok_mem does not exist."),
             condition("Available", "True", "PrimaryServes"),
             condition("Stalled", "True", "UnknownParameter", "parameter wrok_mem does not exist."),
@@ -137,7 +137,7 @@ ROWS: tuple[Row, ...] = (
     ),
     Row(
         "suspended by the user",
-        _seen(
+        _status(
             condition("Ready", "True", "Suspended", "No backups."),
             condition("Suspended", "True", "BySpec", "No backups."),
         ),
@@ -148,7 +148,7 @@ ROWS: tuple[Row, ...] = (
     ),
     Row(
         "backup overdue",
-        _seen(
+        _status(
             condition("Ready", "True", "AllInstancesReady", "orders-1 is primary."),
             condition("BackupHealthy", "False", "Overdue", "No backup for 25 h."),
         ),
@@ -158,7 +158,7 @@ ROWS: tuple[Row, ...] = (
     ),
     Row(
         "degraded synchronization",
-        _seen(
+        _status(
             condition("Ready", "True", "AllInstancesReady", "orders-1 is primary."),
             condition("SyncDegraded", "False", "Synchronous", "Commits wait for 1 of 2 replicas."),
             condition("InstanceWarnings", "True", "SeeMessage", "orders-2: disk 91 % full"),
@@ -169,7 +169,9 @@ ROWS: tuple[Row, ...] = (
     ),
     Row(
         "backup complete",
-        _seen(condition("Ready", "True", "Complete", "Stored."), condition("Complete", "True", "Complete", "Stored.")),
+        _status(
+            condition("Ready", "True", "Complete", "Stored."), condition("Complete", "True", "Complete", "Stored.")
+        ),
         "Current",
         "Healthy",
         "Stored.",
@@ -177,7 +179,7 @@ ROWS: tuple[Row, ...] = (
     ),
     Row(
         "backup failed",
-        _seen(
+        _status(
             condition("Ready", "False", "NoSuchBucket", "There is no such bucket."),
             condition("Failed", "True", "NoSuchBucket", "There is no such bucket."),
             condition("Stalled", "True", "NoSuchBucket", "There is no such bucket."),
@@ -188,8 +190,8 @@ ROWS: tuple[Row, ...] = (
         kind="Backup",
     ),
     Row(
-        "restore at work",
-        _seen(
+        "restore running",
+        _status(
             condition("Ready", "False", "Restoring", "Loading."),
             condition("Reconciling", "True", "Restoring", "Loading."),
         ),
@@ -200,9 +202,9 @@ ROWS: tuple[Row, ...] = (
     ),
     Row(
         "being deleted",
-        _seen(condition("Ready", "True", "AllInstancesReady", "fine")),
+        _status(condition("Ready", "True", "AllInstancesReady", "fine")),
         "Terminating",
-        "Healthy",  # Argo CD itself says Progressing for what is being deleted, before it asks the script
+        "Healthy",  # Argo CD reports Progressing for a terminating resource before it runs the script
         "fine",
         metadata={"deletionTimestamp": "2026-11-23T00:00:00Z"},
     ),

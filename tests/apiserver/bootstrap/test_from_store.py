@@ -52,7 +52,7 @@ class Orders:
     async def reconcile(self) -> Object:
         for _ in range(2):
             await reconcile_cluster(Key("DatabaseCluster", self.world.namespace, "orders"), self.world.env)
-            await self.world.look_backups("orders")
+            await self.world.reconcile_backups("orders")
         return await self.get("DatabaseCluster")
 
     async def get(self, kind: str, name: str = "orders") -> Object:

@@ -130,7 +130,7 @@ async def test_the_locale_can_be_corrected_only_until_the_database_exists(cluste
             await world.change(bootstrap=change)
 
 
-async def test_an_agent_that_trusts_only_the_deleted_ca_is_still_heard(
+async def test_agent_that_trusts_only_the_deleted_ca_is_still_reachable(
     cluster_world: ClusterWorld, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     world = cluster_world

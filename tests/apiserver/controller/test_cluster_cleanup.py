@@ -1,4 +1,4 @@
-"""A DatabaseCluster that is deleted on a real API server, and comes back: which of its objects stay, and which go."""
+"""Deleting and recreating a DatabaseCluster on a real API server: which objects are kept, and which are deleted."""
 
 from __future__ import annotations
 
@@ -20,22 +20,22 @@ __all__ = ["cluster_world"]
 
 
 class TestData:
-    """Data outlives the resource; nothing is initialised beside it."""
+    """Data outlives the resource, and no new database is initialised while it exists."""
 
     async def test_deletion_stops_the_pods_and_keeps_the_data(self, cluster_world: ClusterWorld) -> None:
-        made = await cluster_world.create()
+        created = await cluster_world.create()
         await cluster_world.reconcile(2)
         await cluster_world.bind_all()
         before = await cluster_world.objects()
         await cluster_world.kube.delete("DatabaseCluster", cluster_world.namespace, "orders")
-        await cluster_world.collect_garbage(made["metadata"]["uid"])
+        await cluster_world.collect_garbage(created["metadata"]["uid"])
         assert await cluster_world.reconcile(2) is None
         left = await cluster_world.objects()
         claims = {("PersistentVolumeClaim", f"orders-{i}") for i in (1, 2, 3)}
         assert set(left) == {*claims, ("Lease", "orders"), ("Secret", "orders-ca"), ("Secret", "orders-app")}
         assert all(left[k]["metadata"]["uid"] == before[k]["metadata"]["uid"] for k in left)
 
-        again = await cluster_world.create()
+        recreated = await cluster_world.create()
         await cluster_world.reconcile(2)
         after = await cluster_world.objects()
         assert set(after) == EXPECTED
@@ -44,34 +44,34 @@ class TestData:
             before["Secret", "orders-app"], "password"
         )
         owners = after["Service", "orders-rw"]["metadata"]["ownerReferences"]
-        assert [o["uid"] for o in owners] == [again["metadata"]["uid"]]
+        assert [o["uid"] for o in owners] == [recreated["metadata"]["uid"]]
 
     async def test_objects_of_the_former_resource_are_adopted(self, cluster_world: ClusterWorld) -> None:
-        """The resource came back before the garbage collector: its uid is another, its objects are the same."""
+        """The resource is recreated, with a new UID, before the garbage collector deletes its objects."""
         await cluster_world.create()
         await cluster_world.reconcile()
         await cluster_world.kube.delete("DatabaseCluster", cluster_world.namespace, "orders")
-        again = await cluster_world.create()
+        recreated = await cluster_world.create()
         await cluster_world.reconcile(2)
         for (kind, name), obj in (await cluster_world.objects()).items():
             if kind not in KEPT and name not in KEPT_SECRETS:
-                assert [o["uid"] for o in obj["metadata"]["ownerReferences"]] == [again["metadata"]["uid"]], name
+                assert [o["uid"] for o in obj["metadata"]["ownerReferences"]] == [recreated["metadata"]["uid"]], name
 
-    async def test_pods_of_an_earlier_release_get_an_owner_and_run_on(self, cluster_world: ClusterWorld) -> None:
-        made = await cluster_world.create()
+    async def test_pods_of_an_older_release_get_an_owner_without_a_restart(self, cluster_world: ClusterWorld) -> None:
+        created = await cluster_world.create()
         await cluster_world.reconcile(2)
         before = await cluster_world.get("Pod", "orders-2")
         assert before is not None
-        none = {"metadata": {"ownerReferences": None}}
-        await cluster_world.kube.patch("Pod", cluster_world.namespace, "orders-2", none)
+        no_owners = {"metadata": {"ownerReferences": None}}
+        await cluster_world.kube.patch("Pod", cluster_world.namespace, "orders-2", no_owners)
         await cluster_world.reconcile()
         after = await cluster_world.get("Pod", "orders-2")
         assert after is not None
         assert after["metadata"]["uid"] == before["metadata"]["uid"]
         (owner,) = after["metadata"]["ownerReferences"]
-        assert (owner["uid"], owner["controller"]) == (made["metadata"]["uid"], True)
+        assert (owner["uid"], owner["controller"]) == (created["metadata"]["uid"], True)
 
-    async def test_delete_policy_deletes_data_last_the_lease(self, cluster_world: ClusterWorld) -> None:
+    async def test_delete_policy_deletes_the_volumes_before_the_lease(self, cluster_world: ClusterWorld) -> None:
         await cluster_world.create(deletionPolicy="Delete")
         await cluster_world.reconcile(2)
         await cluster_world.kube.delete("DatabaseCluster", cluster_world.namespace, "orders")
@@ -83,7 +83,7 @@ class TestData:
         assert left == set()
         assert await cluster_world.get("Secret", "orders-ca") is None
 
-    async def test_a_policy_that_was_changed_later_counts(self, cluster_world: ClusterWorld) -> None:
+    async def test_policy_changed_to_delete_takes_effect(self, cluster_world: ClusterWorld) -> None:
         await cluster_world.create(deletionPolicy="Retain")
         await cluster_world.reconcile(2)
         await cluster_world.change(deletionPolicy="Delete")
@@ -113,11 +113,11 @@ class TestData:
             "orders-3",
         ]
 
-    @pytest.mark.parametrize("lease", [True, False], ids=["all came back", "its Lease did not"])
-    async def test_what_a_copy_of_the_namespace_brings_back_stays(
+    @pytest.mark.parametrize("lease", [True, False], ids=["with the Lease", "without the Lease"])
+    async def test_volumes_from_a_namespace_restore_are_not_deleted(
         self, cluster_world: ClusterWorld, *, lease: bool
     ) -> None:
-        """Volumes and Lease come before the resource, and say that a deletion of the resource means them too."""
+        """The volumes and the Lease carry the Delete policy, and are restored before the resource."""
         await cluster_world.create(deletionPolicy="Delete")
         await cluster_world.reconcile(2)
         before = await cluster_world.get("Lease", "orders")
@@ -132,9 +132,7 @@ class TestData:
         claims = await cluster_world.kube.list("PersistentVolumeClaim", cluster_world.namespace)
         assert len([c for c in claims if "deletionTimestamp" not in c["metadata"]]) == 3
 
-    async def test_a_cluster_that_comes_back_while_its_data_is_erased_begins_anew(
-        self, cluster_world: ClusterWorld
-    ) -> None:
+    async def test_cluster_recreated_during_data_deletion_starts_empty(self, cluster_world: ClusterWorld) -> None:
         await cluster_world.create(deletionPolicy="Delete")
         await cluster_world.reconcile(2)
         old = await cluster_world.get("Lease", "orders")
@@ -153,7 +151,7 @@ class TestData:
         assert new["metadata"]["uid"] != old["metadata"]["uid"]
         assert {k for k, _ in await cluster_world.objects()} >= {"Pod", "PersistentVolumeClaim"}
 
-    async def test_a_lost_lease_needs_a_person(self, cluster_world: ClusterWorld) -> None:
+    async def test_lost_lease_needs_manual_intervention(self, cluster_world: ClusterWorld) -> None:
         await cluster_world.create()
         await cluster_world.reconcile(2)
         await cluster_world.kube.delete("Lease", cluster_world.namespace, "orders")
@@ -164,10 +162,8 @@ class TestData:
         assert ready["reason"] == "LeaseLost"
         assert "not answer" in ready["message"]
 
-    async def test_kept_volumes_that_had_grown_serve_a_resource_that_asks_for_less(
-        self, cluster_world: ClusterWorld
-    ) -> None:
-        """Somebody enlarged them by hand, and the manifest in Git still has the old size."""
+    async def test_retained_volumes_larger_than_the_spec_are_reused(self, cluster_world: ClusterWorld) -> None:
+        """The volumes were expanded manually, and the manifest in Git still has the old size."""
         await cluster_world.create(storage={"size": "2Gi"})
         await cluster_world.reconcile()
         await cluster_world.bind_all()
@@ -181,8 +177,8 @@ class TestData:
         await cluster_world.reconcile(2)
         assert "Pod" in {kind for kind, _ in await cluster_world.objects()}
 
-    async def test_claims_that_never_got_a_volume_go_with_their_resource(self, cluster_world: ClusterWorld) -> None:
-        """A class that does not exist, or a size that nobody has: the corrected resource is to get what it asks for."""
+    async def test_unbound_claims_are_deleted_with_the_cluster(self, cluster_world: ClusterWorld) -> None:
+        """After an unknown storage class or an impossible size, the corrected resource must get new claims."""
         await cluster_world.create(storage={"size": "100Ti"})
         await cluster_world.reconcile(2)
         await cluster_world.kube.delete("DatabaseCluster", cluster_world.namespace, "orders")
@@ -194,10 +190,10 @@ class TestData:
         assert claim is not None
         assert claim["spec"]["resources"]["requests"]["storage"] == "1Gi"
 
-    async def test_nothing_is_swept_while_the_definition_is_away(
+    async def test_nothing_is_deleted_while_the_crd_is_missing(
         self, cluster_world: ClusterWorld, kubectl: Kubectl
     ) -> None:
-        """Uninstalling the definitions must not stop databases, and a definition that is being replaced neither."""
+        """Uninstalling or replacing the CRDs must not stop databases."""
         await cluster_world.create()
         await cluster_world.reconcile()
         kubectl.delete_definitions("crd", "databaseclusters.matriarch.dev")

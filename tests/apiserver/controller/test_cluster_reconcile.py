@@ -1,4 +1,4 @@
-"""A DatabaseCluster reconciled on a real API server: its objects, what brings them back, and the agents' rights."""
+"""Reconciling a DatabaseCluster on a real API server: its objects, drift correction, and the agents' permissions."""
 
 from __future__ import annotations
 
@@ -12,21 +12,21 @@ from matriarch.common import pki
 from matriarch.controller.cluster.reconcile import MEANWHILE
 from matriarch.decide.ha.lease_codec import from_manifest
 from matriarch.resources import names
-from tests.apiserver.cluster_world import EXPECTED, KEPT, KEPT_SECRETS, ClusterWorld, Dying, cluster_world
+from tests.apiserver.cluster_world import EXPECTED, KEPT, KEPT_SECRETS, ClusterWorld, ControllerCrash, cluster_world
 
 __all__ = ["cluster_world"]
 
 
 @pytest.mark.core
-async def test_one_round_makes_everything(cluster_world: ClusterWorld) -> None:
-    made = await cluster_world.create()
+async def test_first_reconcile_creates_all_objects(cluster_world: ClusterWorld) -> None:
+    created = await cluster_world.create()
     await cluster_world.reconcile()
     objects = await cluster_world.objects()
     assert set(objects) == EXPECTED
     for (kind, name), obj in objects.items():
         owners = [o["uid"] for o in obj["metadata"].get("ownerReferences") or ()]
         kept = kind in KEPT or name in KEPT_SECRETS
-        assert owners == ([] if kept else [made["metadata"]["uid"]]), (kind, name)
+        assert owners == ([] if kept else [created["metadata"]["uid"]]), (kind, name)
         for key, value in names.labels("orders").items():
             assert obj["metadata"]["labels"][key] == value
     lease = from_manifest(objects["Lease", "orders"]).state
@@ -34,7 +34,7 @@ async def test_one_round_makes_everything(cluster_world: ClusterWorld) -> None:
 
 
 @pytest.mark.core
-async def test_a_second_round_writes_nothing(cluster_world: ClusterWorld) -> None:
+async def test_repeated_reconcile_writes_nothing(cluster_world: ClusterWorld) -> None:
     await cluster_world.create()
     await cluster_world.reconcile(2)
     before = {k: o["metadata"]["resourceVersion"] for k, o in (await cluster_world.objects()).items()}
@@ -46,7 +46,7 @@ async def test_a_second_round_writes_nothing(cluster_world: ClusterWorld) -> Non
     assert (await cluster_world.resource())["metadata"]["resourceVersion"] == resource
 
 
-async def test_the_archive_s_earlier_key_is_written_down_and_mounted(cluster_world: ClusterWorld) -> None:
+async def test_previous_archive_key_is_recorded_and_mounted(cluster_world: ClusterWorld) -> None:
     store = {"name": "main", "s3": {"bucket": "backups", "credentials": {"secretName": "s3"}}}
     backup = {"stores": [store], "walArchive": {"store": "main"}}
     await cluster_world.create(backup=backup)
@@ -63,30 +63,30 @@ async def test_the_archive_s_earlier_key_is_written_down_and_mounted(cluster_wor
     assert [source["secret"]["name"] for source in volume] == ["own", "orders-backup-key"]
 
 
-async def test_an_archive_goes_on_when_its_cluster_is_made_again_over_its_volumes(cluster_world: ClusterWorld) -> None:
-    """What is written before the next backup would have no copy, although the one before it could lead there."""
+async def test_archiving_resumes_when_the_cluster_is_recreated_on_its_volumes(cluster_world: ClusterWorld) -> None:
+    """Otherwise writes before the next backup would be unrecoverable, although the previous backup is a valid base."""
     stores = [{"name": n, "s3": {"bucket": f"in-{n}", "credentials": {"secretName": "s3"}}} for n in ("main", "far")]
 
-    async def archives() -> object:
+    async def archive_bucket() -> object:
         config = await cluster_world.get("ConfigMap", "orders-config")
         assert config is not None
         return json.loads(config["data"]["cluster.json"]).get("archive", {}).get("bucket")
 
-    made = await cluster_world.create(backup={"stores": stores})
+    created = await cluster_world.create(backup={"stores": stores})
     await cluster_world.reconcile()
-    assert await archives() is None
+    assert await archive_bucket() is None
     metadata = {"name": "orders", "namespace": cluster_world.namespace}
     status = {"backup": {"archive": {"store": "far", "proven": True}}}
     await cluster_world.kube.apply_status(
         {"kind": "DatabaseCluster", "metadata": metadata, "status": status}, manager="matriarch-backup"
     )
     await cluster_world.reconcile(2)
-    assert await archives() == "in-far"
+    assert await archive_bucket() == "in-far"
     await cluster_world.kube.delete("DatabaseCluster", cluster_world.namespace, "orders")
-    await cluster_world.collect_garbage(made["metadata"]["uid"])
+    await cluster_world.collect_garbage(created["metadata"]["uid"])
     await cluster_world.create(backup={"stores": stores})
     await cluster_world.reconcile()
-    assert await archives() == "in-far"
+    assert await archive_bucket() == "in-far"
 
 
 POOLER = {
@@ -96,7 +96,7 @@ POOLER = {
 }
 
 
-async def test_a_pooler_comes_changes_and_goes(cluster_world: ClusterWorld) -> None:
+async def test_pooler_is_created_updated_and_deleted(cluster_world: ClusterWorld) -> None:
     await cluster_world.create(pooler={"mode": "both", "resources": {"requests": {"cpu": "0.1", "memory": "0.1Gi"}}})
     await cluster_world.reconcile(2)
     objects = await cluster_world.objects()
@@ -113,7 +113,7 @@ async def test_a_pooler_comes_changes_and_goes(cluster_world: ClusterWorld) -> N
     condition = next(c for c in status["conditions"] if c["type"] == "PoolerAvailable")
     assert (condition["status"], condition["reason"]) == ("False", "NoPod")
     cluster_world.kube.changes = 0
-    await cluster_world.reconcile(2)  # amounts in another spelling are no difference
+    await cluster_world.reconcile(2)  # equal quantities in another notation are not a change
     assert cluster_world.kube.changes == 0
 
     await cluster_world.change(pooler={"mode": "rw", "instances": 1, "maxConnections": 20})
@@ -134,8 +134,8 @@ async def test_a_pooler_comes_changes_and_goes(cluster_world: ClusterWorld) -> N
 async def test_a_default_cpu_limit_is_accepted(cluster_world: ClusterWorld, kubectl: Kubectl) -> None:
     limits = {"limits": [{"type": "Container", "default": {"cpu": "500m"}, "defaultRequest": {"cpu": "100m"}}]}
     metadata = {"name": "house", "namespace": cluster_world.namespace}
-    made = {"apiVersion": "v1", "kind": "LimitRange", "metadata": metadata, "spec": limits}
-    kubectl.run("create", "-f", "-", stdin=json.dumps(made))
+    limit_range = {"apiVersion": "v1", "kind": "LimitRange", "metadata": metadata, "spec": limits}
+    kubectl.run("create", "-f", "-", stdin=json.dumps(limit_range))
     await cluster_world.create()
     await cluster_world.reconcile(2)
     assert await cluster_world.condition("Advice") is None
@@ -144,18 +144,18 @@ async def test_a_default_cpu_limit_is_accepted(cluster_world: ClusterWorld, kube
     assert [(await cluster_world.get("Pod", f"orders-{n}") or {})["metadata"]["uid"] for n in (1, 2, 3)] == pods
 
 
-async def test_pods_know_their_volume_and_secrets_work_together(cluster_world: ClusterWorld) -> None:
+async def test_pods_get_their_claim_uid_and_secrets_are_consistent(cluster_world: ClusterWorld) -> None:
     await cluster_world.create()
     await cluster_world.reconcile()
     objects = await cluster_world.objects()
     for i in (1, 2, 3):
         env = {e["name"]: e.get("value") for e in objects["Pod", f"orders-{i}"]["spec"]["containers"][0]["env"]}
         assert env["MATRIARCH_CLAIM_UID"] == objects["PersistentVolumeClaim", f"orders-{i}"]["metadata"]["uid"]
-    authority = objects["Secret", "orders-ca"]
+    ca_secret = objects["Secret", "orders-ca"]
     keys = {pki.text(objects["Secret", f"orders-{i}-tls"], "heartbeat.key") for i in (1, 2, 3)}
-    assert keys == {pki.text(authority, "heartbeat.key")}
+    assert keys == {pki.text(ca_secret, "heartbeat.key")}
     assert len(bytes.fromhex(keys.pop())) == 32
-    ca = pki.describe(pki.text(authority, "tls.crt"))
+    ca = pki.describe(pki.text(ca_secret, "tls.crt"))
     leaf = pki.describe(pki.text(objects["Secret", "orders-1-tls"], "tls.crt"))
     assert ca is not None
     assert leaf is not None
@@ -169,22 +169,22 @@ async def test_pods_know_their_volume_and_secrets_work_together(cluster_world: C
 
 
 @pytest.mark.parametrize("step", range(1, 33))
-async def test_a_controller_that_dies_anywhere_leaves_what_the_next_one_finishes(
+async def test_creation_completes_after_a_controller_crash_before_any_write(
     cluster_world: ClusterWorld, step: int
 ) -> None:
     await cluster_world.create()
     cluster_world.kube.changes = 0
-    cluster_world.kube.dies_before = step
+    cluster_world.kube.crash_before = step
     try:
         await cluster_world.reconcile()
-    except Dying:
+    except ControllerCrash:
         pass
     else:
-        pytest.fail(f"a round has fewer than {step} changes")
+        pytest.fail(f"a reconcile makes fewer than {step} writes")
     lease = await cluster_world.get("Lease", "orders")
     if lease is None:
         assert not await cluster_world.kube.list("PersistentVolumeClaim", cluster_world.namespace)
-    cluster_world.kube.dies_before = None
+    cluster_world.kube.crash_before = None
     await cluster_world.reconcile(2)
     objects = await cluster_world.objects()
     assert set(objects) == EXPECTED
@@ -198,7 +198,7 @@ async def test_a_controller_that_dies_anywhere_leaves_what_the_next_one_finishes
 
 
 class TestDrift:
-    """What others change comes back; what is the agents' stays theirs."""
+    """The controller reverts external changes, but leaves alone the fields that agents own."""
 
     async def test_deleted_and_changed_objects_are_restored(self, cluster_world: ClusterWorld) -> None:
         await cluster_world.create()
@@ -234,7 +234,7 @@ class TestDrift:
         assert found["endpoints"][0]["addresses"] == ["10.1.2.3"]
         assert found["metadata"]["annotations"]["matriarch.dev/epoch"] == "7"
 
-    async def test_a_password_is_kept_and_its_forms_follow_it(self, cluster_world: ClusterWorld) -> None:
+    async def test_changed_password_is_kept_and_derived_keys_are_updated(self, cluster_world: ClusterWorld) -> None:
         await cluster_world.create()
         await cluster_world.reconcile()
         kube = cluster_world.kube
@@ -249,9 +249,7 @@ class TestDrift:
         await cluster_world.reconcile()
         assert pki.text(await cluster_world.get("Secret", "orders-app"), "password") == "p:w/1"
 
-    async def test_a_lost_authority_is_replaced_without_losing_the_heartbeat_key(
-        self, cluster_world: ClusterWorld
-    ) -> None:
+    async def test_lost_ca_is_replaced_without_losing_the_heartbeat_key(self, cluster_world: ClusterWorld) -> None:
         await cluster_world.create()
         await cluster_world.reconcile()
         before = await cluster_world.get("Secret", "orders-ca")
@@ -266,7 +264,7 @@ class TestDrift:
         assert old.fingerprint in pki.fingerprints(pki.text(leaf, "ca.crt"))
 
 
-async def test_scaling_before_birth_moves_who_initialises(cluster_world: ClusterWorld) -> None:
+async def test_scaling_down_before_bootstrap_changes_the_bootstrap_instance(cluster_world: ClusterWorld) -> None:
     await cluster_world.create(primary="orders-3")
     await cluster_world.reconcile()
     await cluster_world.change(instances=1, primary=None)
@@ -283,7 +281,7 @@ async def test_scaling_before_birth_moves_who_initialises(cluster_world: Cluster
     assert ("PodDisruptionBudget", "orders") not in objects
 
 
-async def test_superuser_access_comes_and_goes(cluster_world: ClusterWorld) -> None:
+async def test_superuser_secret_follows_superuser_access(cluster_world: ClusterWorld) -> None:
     await cluster_world.create(superuserAccess=True)
     await cluster_world.reconcile(2)
     secret = await cluster_world.get("Secret", "orders-superuser")
@@ -307,18 +305,18 @@ async def test_volumes_grow_once_they_are_bound(cluster_world: ClusterWorld) -> 
     assert await cluster_world.reconcile() == MEANWHILE
     ready = await cluster_world.condition("Ready")
     assert ready is not None
-    assert "does not allow volume expansion" in ready["message"]  # there is no storage class here that could
+    assert "does not allow volume expansion" in ready["message"]  # the claim has no expandable storage class
     assert "Set it back to 1Gi" in ready["message"]
     lease = await cluster_world.get("Lease", "orders")
     assert lease is not None
-    assert from_manifest(lease).state.leaving == ("orders-3",), "it held up the rest"
+    assert from_manifest(lease).state.leaving == ("orders-3",), "the failed expansion blocked the scale-down"
 
 
-class TestRights:
-    """What an agent may do in its namespace, as the API server answers."""
+class TestPermissions:
+    """An agent's permissions in its namespace, according to the API server."""
 
     @pytest.mark.parametrize(
-        ("verb", "what", "allowed"),
+        ("verb", "resource", "allowed"),
         [
             ("update", "lease/orders", True),
             ("update", "lease/other", False),
@@ -339,14 +337,16 @@ class TestRights:
             ("create", "events", True),
         ],
     )
-    async def test_agents(
-        self, cluster_world: ClusterWorld, kubectl: Kubectl, verb: str, what: str, *, allowed: bool
+    async def test_agent_has_only_the_permissions_it_needs(
+        self, cluster_world: ClusterWorld, kubectl: Kubectl, verb: str, resource: str, *, allowed: bool
     ) -> None:
         await cluster_world.create()
         await cluster_world.reconcile()
-        who = f"system:serviceaccount:{cluster_world.namespace}:orders"
+        account = f"system:serviceaccount:{cluster_world.namespace}:orders"
         try:
-            answer = kubectl.run("auth", "can-i", verb, *what.split(), "-n", cluster_world.namespace, f"--as={who}")
+            answer = kubectl.run(
+                "auth", "can-i", verb, *resource.split(), "-n", cluster_world.namespace, f"--as={account}"
+            )
         except KubectlError as e:
             answer = e.said or "no"
         assert answer.strip().startswith("yes") == allowed

@@ -1,4 +1,4 @@
-"""What a DatabaseCluster's status says on a real API server: on its way, stalled by its spec, refused by others."""
+"""A DatabaseCluster's status on a real API server: during creation, with an invalid spec, and after rejections."""
 
 from __future__ import annotations
 
@@ -21,15 +21,15 @@ __all__ = ["cluster_world"]
 class TestStatus:
     """The contract of the conditions."""
 
-    async def test_a_new_cluster_is_on_its_way(self, cluster_world: ClusterWorld) -> None:
+    async def test_new_cluster_is_reconciling_and_not_ready(self, cluster_world: ClusterWorld) -> None:
         await cluster_world.create()
         assert (await cluster_world.status())["observedGeneration"] == -1
         await cluster_world.reconcile()
         status = await cluster_world.status()
-        kinds = {c["type"]: c for c in status["conditions"]}
-        assert kinds["Ready"]["status"] == "False"
-        assert kinds["Reconciling"]["status"] == "True"
-        assert "Stalled" not in kinds
+        conditions = {c["type"]: c for c in status["conditions"]}
+        assert conditions["Ready"]["status"] == "False"
+        assert conditions["Reconciling"]["status"] == "True"
+        assert "Stalled" not in conditions
         assert status["observedGeneration"] == 1
         assert {c["observedGeneration"] for c in status["conditions"]} == {1}
         assert status["effective"]["sync"] == {"mode": "quorum", "number": 1, "durability": "required"}
@@ -48,11 +48,11 @@ class TestStatus:
         assert len(found.split()) == 3
 
     @pytest.mark.parametrize(
-        ("name", "value", "said"),
-        [("work_men", "64MB", "work_mem"), ("max_connections", "lots", "lots")],  # the second has an order of instances
+        ("name", "value", "message"),
+        [("work_men", "64MB", "work_mem"), ("max_connections", "lots", "lots")],  # the second needs ordered restarts
     )
     async def test_a_misspelt_parameter_stalls_and_changes_nothing(
-        self, cluster_world: ClusterWorld, name: str, value: str, said: str
+        self, cluster_world: ClusterWorld, name: str, value: str, message: str
     ) -> None:
         await cluster_world.create()
         await cluster_world.reconcile(2)
@@ -63,10 +63,10 @@ class TestStatus:
         assert stalled is not None
         assert (stalled["status"], stalled["reason"], stalled["observedGeneration"]) == ("True", "InvalidSpec", 2)
         assert name in stalled["message"]
-        assert said in stalled["message"]
+        assert message in stalled["message"]
         assert await cluster_world.condition("Reconciling") is None
         assert {k: o["metadata"]["resourceVersion"] for k, o in (await cluster_world.objects()).items()} == before
-        # By the spec of before the cluster is kept all the same.
+        # The cluster is still reconciled, with its previous spec.
         await cluster_world.kube.delete("Pod", cluster_world.namespace, "orders-3")
         await cluster_world.kube.delete("Service", cluster_world.namespace, "orders-ro")
         await cluster_world.reconcile()
@@ -78,7 +78,7 @@ class TestStatus:
         await cluster_world.reconcile()
         assert await cluster_world.condition("Stalled") is None
 
-    async def test_a_rule_of_a_later_version_leaves_no_cluster_without_care(
+    async def test_cluster_is_still_reconciled_when_a_newer_rule_rejects_its_spec(
         self, cluster_world: ClusterWorld, monkeypatch: pytest.MonkeyPatch
     ) -> None:
         await cluster_world.create()
@@ -92,11 +92,13 @@ class TestStatus:
         assert stalled is not None
         assert "a rule that nobody knew" in stalled["message"]
 
-    async def test_a_volume_that_somebody_enlarged_leaves_no_cluster_without_care(
+    async def test_cluster_is_still_reconciled_after_a_manual_volume_expansion(
         self, cluster_world: ClusterWorld, kubectl: Kubectl
     ) -> None:
-        grows = {"apiVersion": "storage.k8s.io/v1", "kind": "StorageClass", "metadata": {"name": "grows"}}
-        kubectl.run("apply", "-f", "-", stdin=json.dumps({**grows, "provisioner": "x/y", "allowVolumeExpansion": True}))
+        storage_class = {"apiVersion": "storage.k8s.io/v1", "kind": "StorageClass", "metadata": {"name": "grows"}}
+        kubectl.run(
+            "apply", "-f", "-", stdin=json.dumps({**storage_class, "provisioner": "x/y", "allowVolumeExpansion": True})
+        )
         await cluster_world.create(storage={"size": "1Gi", "storageClassName": "grows"})
         await cluster_world.reconcile(2)
         await cluster_world.bind("orders-1")
@@ -109,13 +111,13 @@ class TestStatus:
         assert advice is not None
         assert "2Gi" in advice["message"]
 
-    async def test_a_step_that_is_refused_is_told(self, cluster_world: ClusterWorld) -> None:
-        """An object of ours that cannot become what it should be."""
+    async def test_rejected_object_is_reported(self, cluster_world: ClusterWorld) -> None:
+        """The cluster's RoleBinding cannot be corrected, because `roleRef` is immutable."""
         ns = cluster_world.namespace
         role = {"apiGroup": "rbac.authorization.k8s.io", "kind": "Role", "name": "other"}
         metadata = {"name": "orders", "namespace": ns, "labels": {names.CLUSTER_LABEL: "orders"}}
-        made = {"kind": "RoleBinding", "metadata": metadata, "roleRef": role, "subjects": []}
-        await cluster_world.kube.create(made)
+        manifest = {"kind": "RoleBinding", "metadata": metadata, "roleRef": role, "subjects": []}
+        await cluster_world.kube.create(manifest)
         await cluster_world.create()
         with pytest.raises(Invalid):
             await cluster_world.reconcile()
@@ -126,7 +128,7 @@ class TestStatus:
         assert (await cluster_world.status())["observedGeneration"] == 1
         assert await cluster_world.get("PersistentVolumeClaim", "orders-1") is None
 
-    async def test_a_dead_webhook_is_told(self, cluster_world: ClusterWorld, kubectl: Kubectl) -> None:
+    async def test_unreachable_webhook_is_reported(self, cluster_world: ClusterWorld, kubectl: Kubectl) -> None:
         ns = cluster_world.namespace
         rule = {"apiGroups": [""], "apiVersions": ["v1"], "operations": ["CREATE"], "resources": ["pods"]}
         hook = {
@@ -137,27 +139,27 @@ class TestStatus:
             "sideEffects": "None",
             "admissionReviewVersions": ["v1"],
         }
-        made = {"apiVersion": "admissionregistration.k8s.io/v1", "kind": "ValidatingWebhookConfiguration"}
+        manifest = {"apiVersion": "admissionregistration.k8s.io/v1", "kind": "ValidatingWebhookConfiguration"}
         await cluster_world.create()
         await cluster_world.reconcile()
-        kubectl.run("create", "-f", "-", stdin=json.dumps({**made, "metadata": {"name": ns}, "webhooks": [hook]}))
+        kubectl.run("create", "-f", "-", stdin=json.dumps({**manifest, "metadata": {"name": ns}, "webhooks": [hook]}))
         try:
             await cluster_world.kube.delete("Pod", ns, "orders-3")
             async with asyncio.timeout(20):
-                while True:  # the server hears of a new webhook a moment later
-                    again = await cluster_world.reconcile()
+                while True:  # a new webhook takes effect after a short delay
+                    requeue_after = await cluster_world.reconcile()
                     if await cluster_world.get("Pod", "orders-3") is None:
                         break
                     await cluster_world.kube.delete("Pod", ns, "orders-3")
         finally:
             kubectl.run("delete", "validatingwebhookconfiguration", ns)
-        assert again == MEANWHILE
+        assert requeue_after == MEANWHILE
         ready = await cluster_world.condition("Ready")
         assert ready is not None
         assert (ready["status"], ready["reason"]) == ("False", "ObjectRefused")
         assert "dead.example.com" in ready["message"]
 
-    async def test_the_time_of_a_condition_moves_only_with_its_status(self, cluster_world: ClusterWorld) -> None:
+    async def test_transition_time_changes_only_with_the_condition_status(self, cluster_world: ClusterWorld) -> None:
         await cluster_world.create()
         await cluster_world.reconcile()
         first = await cluster_world.condition("Ready")

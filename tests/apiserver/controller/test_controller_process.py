@@ -1,4 +1,4 @@
-"""The whole controller on a real API server: events become objects, one acts while another stands by, both end well."""
+"""The whole controller on a real API server: event handling, leader election and shutdown."""
 
 from __future__ import annotations
 
@@ -31,14 +31,14 @@ from tests.apiserver.cluster_world import IMAGE, ClusterWorld, cluster_world, in
 __all__ = ["cluster_world"]
 
 
-class Patchy(Kube):
-    """The client of a controller that gets no answer to every other look for definitions, from the first on."""
+class FlakyDiscovery(Kube):
+    """An API client whose discovery requests fail every other time, starting with the first."""
 
-    looks: int = 0
+    discovery_calls: int = 0
 
     async def served(self, group: str, version: str) -> frozenset[str]:
-        self.looks += 1
-        if self.looks % 2:
+        self.discovery_calls += 1
+        if self.discovery_calls % 2:
             raise self._record_unavailable("no answer")
         return await super().served(group, version)
 
@@ -66,14 +66,14 @@ async def controller(
 
 
 async def until(fn: Callable[[], Awaitable[object]], seconds: float = 60) -> None:
-    """Ask until the answer is true."""
+    """Poll until `fn` returns a true value."""
     async with asyncio.timeout(seconds):
         while not await fn():  # noqa: ASYNC110 - what is waited for happens elsewhere
             await asyncio.sleep(0.05)
 
 
 @pytest.mark.core
-async def test_events_make_and_mend(cluster_world: ClusterWorld) -> None:
+async def test_watch_events_trigger_creation_repair_and_cleanup(cluster_world: ClusterWorld) -> None:
     async def pods() -> bool:
         found = await cluster_world.kube.list("Pod", cluster_world.namespace)
         return len([p for p in found if "deletionTimestamp" not in p["metadata"]]) == 3
@@ -82,21 +82,21 @@ async def test_events_make_and_mend(cluster_world: ClusterWorld) -> None:
         await cluster_world.create()
         await until(pods)
         await until(cluster_world.status)
-        gone = await cluster_world.get("Pod", "orders-2")
-        assert gone is not None
+        deleted = await cluster_world.get("Pod", "orders-2")
+        assert deleted is not None
         await cluster_world.kube.delete("Pod", cluster_world.namespace, "orders-2")
 
-        async def made_anew() -> bool:
+        async def pod_recreated() -> bool:
             found = await cluster_world.get("Pod", "orders-2")
-            return found is not None and found["metadata"]["uid"] != gone["metadata"]["uid"]
+            return found is not None and found["metadata"]["uid"] != deleted["metadata"]["uid"]
 
-        await until(made_anew)
+        await until(pod_recreated)
 
-        async def shown() -> bool:
-            figures = METRICS.seen.get((cluster_world.namespace, "orders"))
-            return figures is not None and ("Available", "False", "Creating") in figures.conditions
+        async def metrics_exported() -> bool:
+            metrics = METRICS.seen.get((cluster_world.namespace, "orders"))
+            return metrics is not None and ("Available", "False", "Creating") in metrics.conditions
 
-        await until(shown)
+        await until(metrics_exported)
         await cluster_world.kube.delete("DatabaseCluster", cluster_world.namespace, "orders")
 
         async def stopped() -> bool:
@@ -106,7 +106,7 @@ async def test_events_make_and_mend(cluster_world: ClusterWorld) -> None:
         assert (cluster_world.namespace, "orders") not in METRICS.seen
 
 
-async def test_what_was_deleted_while_no_controller_ran_is_swept_by_the_next(cluster_world: ClusterWorld) -> None:
+async def test_cluster_deleted_during_downtime_is_cleaned_up_at_startup(cluster_world: ClusterWorld) -> None:
     await cluster_world.create()
     await cluster_world.reconcile(2)
     await cluster_world.kube.delete("DatabaseCluster", cluster_world.namespace, "orders")
@@ -134,20 +134,20 @@ async def test_a_second_controller_stands_by_and_takes_over(cluster_world: Clust
             await asyncio.wait_for(first, 30)
             started = time.monotonic()
             await until(lambda: _value(other.active), 15)
-            assert time.monotonic() - started < 10  # a clean exit lets go: nobody waits for the Lease to run out
+            assert time.monotonic() - started < 10  # a clean exit releases the Lease before it expires
             await cluster_world.create()
 
-            async def made() -> bool:
+            async def pods_created() -> bool:
                 return len(await cluster_world.kube.list("Pod", cluster_world.namespace)) == 3
 
-            await until(made)
+            await until(pods_created)
 
 
 async def _value(value: object) -> object:
     return value
 
 
-async def test_own_renewals_come_back_on_the_watch(cluster_world: ClusterWorld) -> None:
+async def test_controller_sees_its_own_lease_renewals_on_the_watch(cluster_world: ClusterWorld) -> None:
     async with controller(cluster_world, "one") as (_, _, health):
         await until(lambda: _value(health.active))
         echo = health.echo
@@ -159,13 +159,10 @@ async def test_own_renewals_come_back_on_the_watch(cluster_world: ClusterWorld) 
 
 
 @pytest.mark.parametrize("when", ["while it runs", "before it starts"])
-async def test_definitions_that_come_back_are_watched_again(
-    cluster_world: ClusterWorld, kubectl: Kubectl, when: str
-) -> None:
-    """Also where the API server is away for a moment. No look at everything happens in that time: that is once in five
-    minutes."""
+async def test_reinstalled_crds_are_watched_again(cluster_world: ClusterWorld, kubectl: Kubectl, when: str) -> None:
+    """This holds even if discovery fails briefly. The resync, every five minutes, does not run during the test."""
 
-    async def made() -> bool:
+    async def pods_created() -> bool:
         return len(await cluster_world.kube.list("Pod", cluster_world.namespace)) == 3
 
     def remove() -> None:
@@ -174,27 +171,27 @@ async def test_definitions_that_come_back_are_watched_again(
     try:
         if when == "before it starts":
             remove()
-        async with controller(cluster_world, "one", Patchy) as (task, _, health):
+        async with controller(cluster_world, "one", FlakyDiscovery) as (task, _, health):
             await until(lambda: _value(health.active))
             await asyncio.sleep(3)
             if when == "while it runs":
-                await asyncio.to_thread(remove)  # a loop that hangs for so long gives up its lease
-                await asyncio.sleep(8)  # Kopf has ended, and begun anew with what is left
+                await asyncio.to_thread(remove)  # blocking the event loop this long would lose the Lease
+                await asyncio.sleep(8)  # Kopf has stopped, and restarted with the remaining CRDs
             await asyncio.to_thread(install, kubectl)
             assert not task.done()
             await asyncio.sleep(3)
             await cluster_world.create()
-            await until(made, 120)
+            await until(pods_created, 120)
     finally:
         install(kubectl)
 
 
-async def test_it_also_ends_while_nobody_says_which_definitions_there_are(cluster_world: ClusterWorld) -> None:
-    class Silent(Kube):
+async def test_controller_shuts_down_while_discovery_is_unavailable(cluster_world: ClusterWorld) -> None:
+    class UnavailableDiscovery(Kube):
         async def served(self, group: str, version: str) -> frozenset[str]:
             raise self._record_unavailable("no answer")
 
-    async with controller(cluster_world, "one", Silent) as (task, stop, health):
+    async with controller(cluster_world, "one", UnavailableDiscovery) as (task, stop, health):
         await until(lambda: _value(health.active))
         await asyncio.sleep(1)
         assert not task.done()
@@ -202,17 +199,17 @@ async def test_it_also_ends_while_nobody_says_which_definitions_there_are(cluste
         await asyncio.wait_for(task, 5)
 
 
-async def test_a_watch_that_shows_nothing_any_more_is_unhealthy() -> None:
+async def test_stalled_watch_is_unhealthy() -> None:
     health = Health(WorkQueue(), active=True, echo=lambda: 61.0)
     assert any("own Lease" in p for p in health.problems())
     health.echo = lambda: 59.0
     assert health.problems() == []
 
 
-async def test_the_process_serves_its_probes_and_leaves_on_sigterm(
+async def test_process_serves_its_probes_and_exits_on_sigterm(
     cluster_world: ClusterWorld, tmp_path_factory: pytest.TempPathFactory
 ) -> None:
-    """As the Deployment runs it."""
+    """Run the controller as a separate process, as the Deployment does."""
     from matriarch.controller import settings as operator_settings
 
     port = free_port("127.0.0.1")
@@ -240,7 +237,7 @@ async def test_the_process_serves_its_probes_and_leaves_on_sigterm(
     try:
         async with aiohttp.ClientSession() as session:
 
-            async def asked(path: str) -> str:
+            async def http_get(path: str) -> str:
                 try:
                     async with session.get(f"http://127.0.0.1:{port}{path}") as answer:
                         return f"{answer.status} {await answer.text()}"
@@ -248,17 +245,17 @@ async def test_the_process_serves_its_probes_and_leaves_on_sigterm(
                     return ""
 
             async def active() -> bool:
-                return await asked("/readyz") == "200 active"
+                return await http_get("/readyz") == "200 active"
 
             await until(active, 90)
             await cluster_world.create()
 
-            async def made() -> bool:
+            async def pods_created() -> bool:
                 return len(await cluster_world.kube.list("Pod", cluster_world.namespace)) == 3
 
-            await until(made)
-            assert await asked("/healthz") == "200 ok"
-            assert "matriarch_controller_active 1" in await asked("/metrics")
+            await until(pods_created)
+            assert await http_get("/healthz") == "200 ok"
+            assert "matriarch_controller_active 1" in await http_get("/metrics")
         process.send_signal(signal.SIGTERM)
         assert await asyncio.wait_for(process.wait(), 30) == 0, log.read_text()[-3000:]
         lease = await cluster_world.get("Lease", LOCK)

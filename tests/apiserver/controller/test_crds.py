@@ -1,4 +1,4 @@
-"""The definitions in a real API server: accepted, enforced word for word, and without drift."""
+"""The CRDs on a real API server: they are accepted, reject bad specs with exact messages, and cause no drift."""
 
 from __future__ import annotations
 
@@ -37,8 +37,8 @@ def crds(kubectl: Kubectl) -> Kubectl:
 
 @pytest.fixture(scope="module")
 def http(api_server: ApiServer, crds: Kubectl) -> Iterator[Http]:
-    """The same without kubectl."""
-    del crds  # only that they are there
+    """A direct HTTP connection to the same server."""
+    del crds  # needed only for its side effect
     connection = Http(api_server)
     yield connection
     connection.close()
@@ -48,13 +48,13 @@ def http(api_server: ApiServer, crds: Kubectl) -> Iterator[Http]:
 def namespace(http: Http) -> str:
     """A namespace of its own for each test; the server is thrown away with all of them."""
     name = f"t-{uuid.uuid4().hex[:12]}"
-    made = http.ask("POST", "/api/v1/namespaces", {"metadata": {"name": name}})
-    assert made.code == 201, made.body
+    response = http.ask("POST", "/api/v1/namespaces", {"metadata": {"name": name}})
+    assert response.code == 201, response.body
     return name
 
 
 @pytest.mark.parametrize("case", BAD, ids=lambda b: b.what)
-def test_a_bad_spec_is_refused_in_these_words(http: Http, namespace: str, case: Bad) -> None:
+def test_invalid_spec_is_rejected_with_the_exact_message(http: Http, namespace: str, case: Bad) -> None:
     if case.old is not None:
         assert http.create(manifest(case.kind, case.old, case.name), namespace).code == 201
         changed = manifest(case.kind, case.change, case.name)
@@ -86,7 +86,7 @@ def test_the_parameters_of_a_restore_cannot_change(http: Http, namespace: str) -
     assert http.merge(restore(1.2), namespace).code == 422
 
 
-def test_kubectl_shows_those_words(crds: Kubectl, namespace: str) -> None:
+def test_kubectl_prints_the_validation_message(crds: Kubectl, namespace: str) -> None:
     with pytest.raises(KubectlError) as refused:
         _apply(crds, namespace, manifest("DatabaseCluster", {"parameters": {"hba_file": "x"}}))
     assert refused.value.said == (
@@ -106,18 +106,18 @@ def test_a_good_spec_is_stored_as_it_was_written(
     assert stored["spec"] == obj["spec"], "the API server must add nothing: Git would see a difference"
     assert stored["status"] == {"observedGeneration": -1}
     read = MODELS[kind].model_validate(stored)
-    asked = MODELS[kind].model_validate(obj)
-    assert read.spec == asked.spec  # type: ignore[attr-defined]  # every kind has one
+    submitted = MODELS[kind].model_validate(obj)
+    assert read.spec == submitted.spec  # type: ignore[attr-defined]  # every kind has one
     again = http.apply(obj, namespace, "git")
     assert again.code == 200
     assert again.body["metadata"]["generation"] == 1
 
 
 def test_kubectl_diff_of_what_was_applied_is_empty(crds: Kubectl, namespace: str) -> None:
-    every = [
+    manifests = [
         manifest(kind, change, f"o{i}") for i, (_, kind, change) in enumerate(GOOD) if "orders-" not in str(change)
     ]
-    objects = {"apiVersion": "v1", "kind": "List", "items": every}
+    objects = {"apiVersion": "v1", "kind": "List", "items": manifests}
     for flags in ([], ["--server-side", "--force-conflicts"]):
         _apply(crds, namespace, objects, *flags)
         assert crds.run("diff", "-n", namespace, *flags, "-f", "-", stdin=json.dumps(objects)) == ""
@@ -146,7 +146,7 @@ def test_storage_can_grow(http: Http, namespace: str) -> None:
 
 
 def test_storage_shrinks_below_the_volumes_only_if_they_can_be_replaced(http: Http, namespace: str) -> None:
-    """A class that lets no volume grow would keep the cluster from ever being ready again."""
+    """Otherwise a storage class without volume expansion would leave the cluster unready forever."""
     http.create(manifest("DatabaseCluster"), namespace)
     assert _status(http, namespace, {"volumeSize": "10Gi"}, "matriarch-controller") == (200, "")
     assert http.merge(manifest("DatabaseCluster", {"storage": {"size": "20Gi"}}), namespace).code == 200
@@ -157,7 +157,7 @@ def test_storage_shrinks_below_the_volumes_only_if_they_can_be_replaced(http: Ht
         assert field == "spec.storage.size"
         assert "from 10Gi to 9.9Gi" in message
     assert http.merge(manifest("DatabaseCluster", smaller), namespace).code == 200
-    larger = {"volumeSize": "30Gi"}  # somebody grew the claims: the status must be taken all the same
+    larger = {"volumeSize": "30Gi"}  # the status must be accepted after a manual expansion too
     assert _status(http, namespace, larger, "matriarch-controller") == (200, "")
 
 
@@ -180,7 +180,7 @@ def test_the_version_can_be_lowered_until_the_data_has_it(http: Http, namespace:
 def test_status_is_a_subresource_with_a_map_of_conditions(crds: Kubectl, http: Http, namespace: str) -> None:
     http.create({**manifest("DatabaseCluster"), "status": {"phase": "Healthy"}}, namespace)
     status = http.get("DatabaseCluster", namespace, "orders")["status"]
-    assert status == {"observedGeneration": -1}, "who writes the spec cannot write the status"
+    assert status == {"observedGeneration": -1}, "a write to the spec must not set the status"
     ready = {
         "type": "Ready",
         "status": "True",
@@ -188,8 +188,8 @@ def test_status_is_a_subresource_with_a_map_of_conditions(crds: Kubectl, http: H
         "message": "",
         "lastTransitionTime": "2026-11-23T00:00:00Z",
     }
-    made = _status(http, namespace, {"observedGeneration": 1, "conditions": [ready]}, "matriarch-controller")
-    assert made == (200, "")
+    response = _status(http, namespace, {"observedGeneration": 1, "conditions": [ready]}, "matriarch-controller")
+    assert response == (200, "")
     assert _status(http, namespace, {"conditions": [{**ready, "type": "BackupHealthy"}]}, "matriarch-backup") == (
         200,
         "",
@@ -209,7 +209,7 @@ def _status(http: Http, namespace: str, status: Any, manager: str) -> tuple[int,
     return answer.code, "" if answer.code == 200 else answer.body["message"]
 
 
-def test_the_table_of_kubectl_get(crds: Kubectl, http: Http, namespace: str) -> None:
+def test_kubectl_get_prints_the_expected_columns(crds: Kubectl, http: Http, namespace: str) -> None:
     for kind in MODELS:
         http.create(manifest(kind), namespace)
     heads = {kind: crds.run("get", "-n", namespace, kind).splitlines()[0].split("  ") for kind in MODELS}

@@ -1,4 +1,4 @@
-"""Flux's and Helm's judgement of every row of the contract, by their own library (dev/go/kstatus)."""
+"""Assess every row of the condition contract with kstatus, the library that Flux and Helm use (dev/go/kstatus)."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from tests.support.condition_rows import ROWS, Row
 
 @pytest.fixture(scope="module")
 def verdicts() -> dict[str, str]:
-    """What of a row → kstatus's word."""
+    """Map each row's label to the status that kstatus computes."""
     try:
         program = programs.ensure("kstatus")
     except DevError as e:
@@ -25,5 +25,5 @@ def verdicts() -> dict[str, str]:
 
 
 @pytest.mark.parametrize("row", ROWS, ids=lambda r: r.what)
-def test_each_row_of_the_contract(verdicts: dict[str, str], row: Row) -> None:
+def test_kstatus_computes_the_expected_status(verdicts: dict[str, str], row: Row) -> None:
     assert verdicts[row.what] == row.kstatus

@@ -1,4 +1,4 @@
-"""The Kubernetes client against a real API server: outcomes, watches that go on, one active process, counted events."""
+"""The Kubernetes client against a real API server: results and errors, watches, leader election and Events."""
 
 from __future__ import annotations
 
@@ -39,10 +39,10 @@ def config_map(namespace: str, name: str = "a", **data: str) -> Object:
 
 
 @pytest.mark.core
-async def test_what_is_there_and_what_is_not(kube: Kube, namespace: str) -> None:
+async def test_get_create_and_delete_handle_existing_and_missing_objects(kube: Kube, namespace: str) -> None:
     assert await kube.get("ConfigMap", namespace, "a") is None
-    made = await kube.create(config_map(namespace, x="1"))
-    assert (made["kind"], made["apiVersion"]) == ("ConfigMap", "v1")
+    created = await kube.create(config_map(namespace, x="1"))
+    assert (created["kind"], created["apiVersion"]) == ("ConfigMap", "v1")
     with pytest.raises(Conflict) as caught:
         await kube.create(config_map(namespace))
     assert caught.value.exists
@@ -52,25 +52,25 @@ async def test_what_is_there_and_what_is_not(kube: Kube, namespace: str) -> None
 
 
 @pytest.mark.core
-async def test_a_replace_names_the_version_that_it_read(kube: Kube, namespace: str) -> None:
-    made = await kube.create(config_map(namespace, x="1"))
-    await kube.replace({**made, "data": {"x": "2"}})
+async def test_replace_requires_the_current_resource_version(kube: Kube, namespace: str) -> None:
+    created = await kube.create(config_map(namespace, x="1"))
+    await kube.replace({**created, "data": {"x": "2"}})
     with pytest.raises(Conflict) as caught:
-        await kube.replace({**made, "data": {"x": "3"}})
+        await kube.replace({**created, "data": {"x": "3"}})
     assert not caught.value.exists
-    blind = {**made, "metadata": {k: v for k, v in made["metadata"].items() if k != "resourceVersion"}}
+    unversioned = {**created, "metadata": {k: v for k, v in created["metadata"].items() if k != "resourceVersion"}}
     with pytest.raises(ValueError, match="without a resourceVersion"):
-        await kube.replace(blind)
+        await kube.replace(unversioned)
 
 
-async def test_only_the_one_that_was_meant_is_deleted(kube: Kube, namespace: str) -> None:
-    made = await kube.create(config_map(namespace))
+async def test_delete_checks_the_uid_precondition(kube: Kube, namespace: str) -> None:
+    created = await kube.create(config_map(namespace))
     with pytest.raises(Conflict):
         await kube.delete("ConfigMap", namespace, "a", uid="another")
-    assert await kube.delete("ConfigMap", namespace, "a", uid=made["metadata"]["uid"])
+    assert await kube.delete("ConfigMap", namespace, "a", uid=created["metadata"]["uid"])
 
 
-async def test_apply_owns_what_it_gave(kube: Kube, namespace: str) -> None:
+async def test_apply_changes_only_the_fields_of_its_manager(kube: Kube, namespace: str) -> None:
     await kube.apply(config_map(namespace, mine="1", gone="1"), manager="one")
     await kube.apply(config_map(namespace, theirs="1"), manager="two")
     found = await kube.apply(config_map(namespace, mine="2"), manager="one")
@@ -79,13 +79,13 @@ async def test_apply_owns_what_it_gave(kube: Kube, namespace: str) -> None:
     assert again["metadata"]["resourceVersion"] == found["metadata"]["resourceVersion"]
 
 
-async def test_apply_new_makes_and_never_changes(kube: Kube, namespace: str) -> None:
-    made = await kube.apply_new(config_map(namespace, x="1", gone="1"), manager="one")
-    assert int(made["metadata"]["resourceVersion"]) > 1
+async def test_apply_new_creates_but_never_updates(kube: Kube, namespace: str) -> None:
+    created = await kube.apply_new(config_map(namespace, x="1", gone="1"), manager="one")
+    assert int(created["metadata"]["resourceVersion"]) > 1
     with pytest.raises(Conflict):
         await kube.apply_new(config_map(namespace, x="2"), manager="two")
     found = await kube.apply(config_map(namespace, x="3"), manager="one")
-    assert found["data"] == {"x": "3"}, "what it made is its own to drop"
+    assert found["data"] == {"x": "3"}, "a manager must be able to remove the fields that it created"
 
 
 async def test_patch_removes_with_null(kube: Kube, namespace: str) -> None:
@@ -96,7 +96,7 @@ async def test_patch_removes_with_null(kube: Kube, namespace: str) -> None:
         await kube.patch("ConfigMap", namespace, "other", {"data": {}})
 
 
-async def test_lists_come_in_pages_and_whole(kube: Kube, namespace: str, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_list_returns_all_pages(kube: Kube, namespace: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("matriarch.kube.client._PAGE", 3)
     for i in range(7):
         await kube.create(config_map(namespace, f"c{i}"))
@@ -107,7 +107,7 @@ async def test_lists_come_in_pages_and_whole(kube: Kube, namespace: str, monkeyp
     assert len(await kube.list("ConfigMap", None, {"app": ""})) >= 7
 
 
-async def test_a_wrong_object_is_invalid_and_says_why(kube: Kube, namespace: str) -> None:
+async def test_invalid_object_error_names_the_field(kube: Kube, namespace: str) -> None:
     with pytest.raises(Invalid, match="name"):
         await kube.create(config_map(namespace, "UPPER"))
 
@@ -119,21 +119,21 @@ async def test_a_call_that_takes_too_long_has_an_unknown_outcome(kube: Kube, nam
     assert time.monotonic() - started < 5
 
 
-async def test_an_account_without_rights_is_forbidden(kube: Kube, api_server: ApiServer, namespace: str) -> None:
-    where = connection(api_server.kubeconfig)
+async def test_account_without_permissions_is_forbidden(kube: Kube, api_server: ApiServer, namespace: str) -> None:
+    server = connection(api_server.kubeconfig)
     account = await kube.create({"kind": "ServiceAccount", "metadata": {"name": "nobody", "namespace": namespace}})
     assert account
-    stranger = Kube(where)
+    client = Kube(server)
     try:
-        await stranger.get("ConfigMap", namespace, "a")
-        stranger._session.headers.update({"Impersonate-User": "nobody"})  # type: ignore[union-attr]  # opened by the call above
+        await client.get("ConfigMap", namespace, "a")
+        client._session.headers.update({"Impersonate-User": "nobody"})  # type: ignore[union-attr]  # opened by the call above
         with pytest.raises(Forbidden, match="cannot get"):
-            await stranger.get("ConfigMap", namespace, "a")
+            await client.get("ConfigMap", namespace, "a")
     finally:
-        await stranger.close()
+        await client.close()
 
 
-async def test_no_kubeconfig_is_refused_with_what_to_do(tmp_path: object) -> None:
+async def test_missing_kubeconfig_error_names_the_variable_to_set(tmp_path: object) -> None:
     with pytest.raises(Refused, match="KUBECONFIG"):
         Kube.connect(kubeconfig=f"{tmp_path}/none")
 
@@ -152,7 +152,7 @@ class TestWatch:
         assert await _next(seen) == ("DELETED", "old")
         await _end(task)
 
-    async def test_one_name_alone(self, kube: Kube, namespace: str) -> None:
+    async def test_filters_by_name(self, kube: Kube, namespace: str) -> None:
         await kube.create(config_map(namespace, "a"))
         await kube.create(config_map(namespace, "b"))
         watch = kube.watch("ConfigMap", namespace, name="b")
@@ -182,7 +182,7 @@ class TestWatch:
     async def test_a_version_that_is_too_old_lists_again(
         self, kube: Kube, namespace: str, monkeypatch: pytest.MonkeyPatch
     ) -> None:
-        """The differences come as events, also a deletion that nobody saw."""
+        """Differences are delivered as events, including a deletion that the watch missed."""
         await kube.create(config_map(namespace, "gone"))
         await kube.create(config_map(namespace, "stays"))
         seen = asyncio.Queue[tuple[str, str]]()
@@ -197,7 +197,7 @@ class TestWatch:
                 await kube.create(config_map(namespace, "new"))
                 yield b'{"type": "ERROR", "object": {"kind": "Status", "code": 410, "reason": "Expired"}}'
                 return
-            async with aclosing(real(*args, **kwargs)) as lines:  # type: ignore[arg-type, type-var]  # handed on
+            async with aclosing(real(*args, **kwargs)) as lines:  # type: ignore[arg-type, type-var]  # passed through
                 async for line in lines:
                     yield line
 
@@ -211,7 +211,7 @@ class TestWatch:
         assert streams == 2
         await _end(task)
 
-    async def test_silence_is_given_up(self, kube: Kube, namespace: str) -> None:
+    async def test_inactive_stream_times_out(self, kube: Kube, namespace: str) -> None:
         _, version = await kube.list_with_version("ConfigMap", namespace)
         lines = kube.stream("ConfigMap", namespace, {"resourceVersion": version}, inactivity=0.5)
         started = time.monotonic()
@@ -235,26 +235,26 @@ async def _end(task: asyncio.Task[None]) -> None:
 
 
 class TestLeadership:
-    async def test_one_is_active_and_the_other_follows_a_clean_exit_at_once(self, kube: Kube, namespace: str) -> None:
+    async def test_standby_takes_over_immediately_after_a_clean_exit(self, kube: Kube, namespace: str) -> None:
         one, two = (Leadership(kube, namespace, "lock", i, duration=30.0) for i in ("one", "two"))
         order: list[str] = []
-        let_go = asyncio.Event()
-        led = asyncio.Event()
+        release = asyncio.Event()
+        acquired = asyncio.Event()
 
-        async def lead(who: Leadership, until: asyncio.Event | None) -> None:
-            async with who.held():
-                order.append(who.identity)
-                led.set()
+        async def lead(candidate: Leadership, until: asyncio.Event | None) -> None:
+            async with candidate.held():
+                order.append(candidate.identity)
+                acquired.set()
                 if until is not None:
                     await until.wait()
 
-        first = asyncio.create_task(lead(one, let_go))
-        await led.wait()
+        first = asyncio.create_task(lead(one, release))
+        await acquired.wait()
         second = asyncio.create_task(lead(two, None))
         await asyncio.sleep(1.5)
         assert order == ["one"]
-        let_go.set()
-        await asyncio.wait_for(asyncio.gather(first, second), 10)  # far below the 30 s of a dead holder
+        release.set()
+        await asyncio.wait_for(asyncio.gather(first, second), 10)  # well below the Lease duration of 30 s
         assert order == ["one", "two"]
         lease = await kube.get("Lease", namespace, "lock")
         assert lease is not None
@@ -273,10 +273,10 @@ class TestLeadership:
             assert (await kube.get("Lease", namespace, "lock"))["spec"]["leaseDurationSeconds"] == round(own_duration)
         assert 2.5 <= waited < 15
 
-    async def test_who_cannot_renew_gives_up_before_another_may_begin(
+    async def test_leader_that_cannot_renew_gives_up_before_the_lease_expires(
         self, kube: Kube, namespace: str, api_server: ApiServer
     ) -> None:
-        """Even though its event loop is held up, as a garbage collection or a swapped-out page would."""
+        """This holds even if its event loop is blocked, as by garbage collection or swapping."""
         gave_up: list[float] = []
         leader = Leadership(
             kube, namespace, "lock", "me", duration=3.0, give_up=lambda: gave_up.append(time.monotonic())
@@ -289,21 +289,21 @@ class TestLeadership:
         assert gave_up
         assert gave_up[0] - started < 3.0
 
-    async def test_a_usurped_holder_ends_at_once(self, kube: Kube, namespace: str) -> None:
+    async def test_leader_gives_up_when_another_process_takes_the_lease(self, kube: Kube, namespace: str) -> None:
         gave_up = asyncio.Event()
         leader = Leadership(kube, namespace, "lock", "me", duration=5.0, give_up=gave_up.set)
         async with leader.held():
             await kube.patch("Lease", namespace, "lock", {"spec": {"holderIdentity": "other"}})
             await asyncio.wait_for(gave_up.wait(), 10)
 
-    async def test_a_foreign_label_does_not_end_it(self, kube: Kube, namespace: str) -> None:
+    async def test_label_added_to_the_lease_does_not_end_leadership(self, kube: Kube, namespace: str) -> None:
         gave_up = asyncio.Event()
         leader = Leadership(kube, namespace, "lock", "me", duration=9.0, give_up=gave_up.set)
         async with leader.held():
             written = leader.written
             await kube.patch("Lease", namespace, "lock", {"metadata": {"labels": {"x": "y"}}})
             async with asyncio.timeout(30):
-                while leader.written == written:  # noqa: ASYNC110 - the renewal tells nobody else
+                while leader.written == written:  # noqa: ASYNC110 - there is no event for a renewal
                     await asyncio.sleep(0.1)
         assert not gave_up.is_set()
 
@@ -328,27 +328,27 @@ class TestEvents:
         self, kube: Kube, namespace: str, monkeypatch: pytest.MonkeyPatch
     ) -> None:
         monkeypatch.setattr("matriarch.kube.events.INTERVAL", 0.0)
-        about = await kube.create(config_map(namespace))
+        subject = await kube.create(config_map(namespace))
         recorder = Recorder(kube, "test")
         for _ in range(3):
-            await recorder.record(about, "Tested", "It was tested.", kind="Normal")
-        await Recorder(kube, "test").record(about, "Tested", "It was tested.", kind="Normal")  # another process
-        await recorder.record(about, "Tested", "Something else.", kind="Warning")
+            await recorder.record(subject, "Tested", "It was tested.", kind="Normal")
+        await Recorder(kube, "test").record(subject, "Tested", "It was tested.", kind="Normal")  # another process
+        await recorder.record(subject, "Tested", "Something else.", kind="Warning")
         events = [e for e in await kube.list("Event", namespace) if e["reason"] == "Tested"]
         assert sorted((e["message"], e["count"], e["type"]) for e in events) == [
             ("It was tested.", 4, "Normal"),
             ("Something else.", 1, "Warning"),
         ]
-        assert {e["involvedObject"]["uid"] for e in events} == {about["metadata"]["uid"]}
+        assert {e["involvedObject"]["uid"] for e in events} == {subject["metadata"]["uid"]}
 
     async def test_the_api_server_is_not_flooded(self, kube: Kube, namespace: str) -> None:
-        about = await kube.create(config_map(namespace))
+        subject = await kube.create(config_map(namespace))
         recorder = Recorder(kube, "test")
         for _ in range(50):
-            await recorder.record(about, "Often", "Again and again.", kind="Normal")
+            await recorder.record(subject, "Often", "Again and again.", kind="Normal")
         (event,) = [e for e in await kube.list("Event", namespace) if e["reason"] == "Often"]
         assert event["count"] == 1
 
     async def test_recording_never_fails_the_caller(self, kube: Kube) -> None:
-        about = {"kind": "ConfigMap", "metadata": {"name": "a", "namespace": "no-such-namespace", "uid": "u"}}
-        await Recorder(kube, "test").record(about, "Lost", "Nobody reads this.", kind="Normal")
+        subject = {"kind": "ConfigMap", "metadata": {"name": "a", "namespace": "no-such-namespace", "uid": "u"}}
+        await Recorder(kube, "test").record(subject, "Lost", "Nobody reads this.", kind="Normal")

@@ -16,7 +16,7 @@ import pytest
 
 from dev.clients.kubectl import Kubectl
 from matriarch.common import pki
-from tests.apiserver.backup_world import Clocked
+from tests.apiserver.backup_world import OffsetClockEnv
 from tests.apiserver.cluster_world import IMAGE, ClusterWorld, cluster_world
 
 __all__ = ["cluster_world"]
@@ -26,7 +26,7 @@ PATCHES: dict[str, list[tuple[str, object]]] = {
     "Service": [("/spec/ports/0/name", "renamed")],
     "PodDisruptionBudget": [("/spec/unhealthyPodEvictionPolicy", "AlwaysAllow"), ("/metadata/labels/app", "x")],
 }
-"""What a registry mirror, and rules of a house, make of them."""
+"""The changes that a registry mirror and site policies would make."""
 
 
 class Webhook(BaseHTTPRequestHandler):
@@ -48,7 +48,7 @@ class Webhook(BaseHTTPRequestHandler):
 
 @pytest.fixture
 async def rewriting(cluster_world: ClusterWorld, kubectl: Kubectl, tmp_path: Path) -> AsyncIterator[ClusterWorld]:
-    """The namespace, with a webhook for what is made in it."""
+    """A namespace with a mutating webhook."""
     now = datetime.now(UTC)
     authority = pki.create_ca("webhook", "test", now)
     leaf = pki.issue(authority, "localhost", ["localhost"], now, server=True)
@@ -86,7 +86,7 @@ async def rewriting(cluster_world: ClusterWorld, kubectl: Kubectl, tmp_path: Pat
     thread.join()
 
 
-async def test_they_are_left_as_they_are_until_something_else_is_wanted_or_done(rewriting: ClusterWorld) -> None:
+async def test_mutated_objects_are_reapplied_only_after_a_spec_change_or_drift(rewriting: ClusterWorld) -> None:
     async def deployment() -> dict[str, Any]:
         found = await rewriting.get("Deployment", "orders-pooler-rw")
         assert found is not None
@@ -102,17 +102,17 @@ async def test_they_are_left_as_they_are_until_something_else_is_wanted_or_done(
 
     await rewriting.kube.patch("Deployment", rewriting.namespace, "orders-pooler-rw", {"spec": {"replicas": 7}})
     await rewriting.reconcile()
-    assert (await deployment())["replicas"] == 2, "what somebody changed is put back"
+    assert (await deployment())["replicas"] == 2, "an external change must be reverted"
     await rewriting.change(pooler={"mode": "rw", "instances": 1})
     await rewriting.reconcile()
     assert (await deployment())["replicas"] == 1
 
 
-async def test_what_a_rule_made_of_them_goes_with_the_rule(
+async def test_mutation_is_reverted_once_the_webhook_rule_is_removed(
     rewriting: ClusterWorld, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     old = rewriting.env
-    rewriting.env = clocked = Clocked(old.kube, old.agents, old.recorder, old.queue, old.settings)
+    rewriting.env = clocked = OffsetClockEnv(old.kube, old.agents, old.recorder, old.queue, old.settings)
 
     async def found() -> tuple[str, str]:
         deployment = await rewriting.get("Deployment", "orders-pooler-rw")

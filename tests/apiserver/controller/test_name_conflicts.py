@@ -1,4 +1,4 @@
-"""Objects of others that have the names which a DatabaseCluster wants, on a real API server."""
+"""Name conflicts between a DatabaseCluster's objects and existing foreign objects, on a real API server."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ __all__ = ["cluster_world"]
 RULES = [{"apiGroups": [""], "resources": ["pods"], "verbs": ["list"]}]
 ROLE = {"apiGroup": "rbac.authorization.k8s.io", "kind": "Role", "name": "orders"}
 CLAIM = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}}
-STRANGERS: dict[tuple[str, str], Object] = {
+FOREIGN_OBJECTS: dict[tuple[str, str], Object] = {
     ("ServiceAccount", "orders"): {},
     ("Role", "orders"): {"rules": RULES},
     ("RoleBinding", "orders"): {"roleRef": ROLE, "subjects": []},
@@ -32,12 +32,12 @@ STRANGERS: dict[tuple[str, str], Object] = {
 }
 
 
-async def make(world: ClusterWorld, kind: str, name: str, **labels: str) -> Object:
-    """As a user makes it, by another client than the controller's."""
+async def create_as_user(world: ClusterWorld, kind: str, name: str, **labels: str) -> Object:
+    """Create an object with a field manager other than the controller's."""
     metadata = {"name": name, "namespace": world.namespace, "labels": labels}
     user = Kube(world.kube._connection, manager="kubectl")
     try:
-        return await user.create({"kind": kind, "metadata": metadata, **STRANGERS.get((kind, name), {})})
+        return await user.create({"kind": kind, "metadata": metadata, **FOREIGN_OBJECTS.get((kind, name), {})})
     finally:
         await user.close()
 
@@ -53,9 +53,9 @@ def version(obj: Object | None) -> Any:
     return obj["metadata"]["resourceVersion"]
 
 
-@pytest.mark.parametrize(("kind", "name"), STRANGERS)
-async def test_a_new_cluster_touches_nothing_of_others(cluster_world: ClusterWorld, kind: str, name: str) -> None:
-    made = await make(cluster_world, kind, name)
+@pytest.mark.parametrize(("kind", "name"), FOREIGN_OBJECTS)
+async def test_new_cluster_does_not_modify_foreign_objects(cluster_world: ClusterWorld, kind: str, name: str) -> None:
+    foreign = await create_as_user(cluster_world, kind, name)
     await cluster_world.create(deletionPolicy="Delete")
     await cluster_world.reconcile(2)
     assert await cluster_world.objects() == {}
@@ -65,11 +65,11 @@ async def test_a_new_cluster_touches_nothing_of_others(cluster_world: ClusterWor
     assert f"{kind} {name} already exists" in stalled["message"]
     await cluster_world.kube.delete("DatabaseCluster", cluster_world.namespace, "orders")
     await cluster_world.reconcile(2)
-    assert version(await cluster_world.get(kind, name)) == version(made)
+    assert version(await cluster_world.get(kind, name)) == version(foreign)
 
 
-async def test_it_begins_when_the_name_is_free(cluster_world: ClusterWorld) -> None:
-    await make(cluster_world, "ServiceAccount", "orders")
+async def test_creation_starts_when_the_name_is_free(cluster_world: ClusterWorld) -> None:
+    await create_as_user(cluster_world, "ServiceAccount", "orders")
     await cluster_world.create()
     await cluster_world.reconcile()
     assert await reason(cluster_world) == "NameTaken"
@@ -79,26 +79,29 @@ async def test_it_begins_when_the_name_is_free(cluster_world: ClusterWorld) -> N
     assert await cluster_world.get("Pod", "orders-3") is not None
 
 
-async def test_a_cluster_that_runs_goes_on_without(cluster_world: ClusterWorld) -> None:
+async def test_running_cluster_is_still_reconciled_despite_a_name_conflict(cluster_world: ClusterWorld) -> None:
     await cluster_world.create()
     await cluster_world.reconcile(2)
     kube = cluster_world.kube
     ns = cluster_world.namespace
     for kind, name in (("Secret", "orders-app"), ("Service", "orders-rw"), ("Pod", "orders-3"), ("Role", "orders")):
         await kube.delete(kind, ns, name, grace=0)
-    theirs = [await make(cluster_world, "Secret", "orders-app"), await make(cluster_world, "Service", "orders-rw")]
+    foreign_objects = [
+        await create_as_user(cluster_world, "Secret", "orders-app"),
+        await create_as_user(cluster_world, "Service", "orders-rw"),
+    ]
     await cluster_world.reconcile(2)
     assert await reason(cluster_world) == "NameTaken"
     assert await cluster_world.get("Pod", "orders-3") is not None
     assert await cluster_world.get("Role", "orders") is not None
-    for made in theirs:
-        assert version(await cluster_world.get(made["kind"], made["metadata"]["name"])) == version(made)
+    for foreign in foreign_objects:
+        assert version(await cluster_world.get(foreign["kind"], foreign["metadata"]["name"])) == version(foreign)
     kube.changes = 0
     await cluster_world.reconcile(2)
     assert kube.changes == 0
 
 
-async def test_deletion_with_the_data_spares_a_secret_that_was_put_in_the_place_of_ours(
+async def test_delete_policy_spares_a_foreign_secret_with_a_managed_name(
     cluster_world: ClusterWorld,
 ) -> None:
     await cluster_world.create(deletionPolicy="Delete")
@@ -106,17 +109,17 @@ async def test_deletion_with_the_data_spares_a_secret_that_was_put_in_the_place_
     kube = cluster_world.kube
     ns = cluster_world.namespace
     await kube.delete("Secret", ns, "orders-app")
-    made = await make(cluster_world, "Secret", "orders-app")
+    foreign = await create_as_user(cluster_world, "Secret", "orders-app")
     await kube.delete("DatabaseCluster", ns, "orders")
     await cluster_world.reconcile(2)
     await cluster_world.release_claims()
     assert await cluster_world.reconcile() is None
     assert await cluster_world.get("Secret", "orders-ca") is None
-    assert version(await cluster_world.get("Secret", "orders-app")) == version(made)
+    assert version(await cluster_world.get("Secret", "orders-app")) == version(foreign)
 
 
-async def test_secrets_of_the_user_s_are_taken_over_by_their_label(cluster_world: ClusterWorld) -> None:
-    """With the types that users and other tools give them."""
+async def test_user_secrets_with_the_cluster_label_are_adopted(cluster_world: ClusterWorld) -> None:
+    """The Secrets have the types that users and other tools give them."""
     ca = pki.create_ca("mine", cluster_world.namespace, cluster_world.env.now())
     for name, kind, content in (
         ("orders-app", "kubernetes.io/basic-auth", {"username": "app", "password": "theirs"}),
@@ -133,17 +136,17 @@ async def test_secrets_of_the_user_s_are_taken_over_by_their_label(cluster_world
     assert pki.text(leaf, "ca.crt") == ca.certificate
 
 
-async def test_labels_that_somebody_took_from_ours_come_back(cluster_world: ClusterWorld) -> None:
+async def test_removed_labels_are_restored(cluster_world: ClusterWorld) -> None:
     await cluster_world.create()
     await cluster_world.reconcile(2)
     before = await cluster_world.objects()
     for (kind, name), obj in before.items():
         if kind != "Lease":
-            ours = (
+            managed_labels = (
                 obj["metadata"]["labels"].keys() - names.NO_MESH.keys()
-            )  # those count when a Pod is made, and never after
-            gone = {"metadata": {"labels": dict.fromkeys(ours)}}
-            await cluster_world.kube.patch(kind, cluster_world.namespace, name, gone)
+            )  # the service mesh labels matter only when a Pod is created
+            removal = {"metadata": {"labels": dict.fromkeys(managed_labels)}}
+            await cluster_world.kube.patch(kind, cluster_world.namespace, name, removal)
     await cluster_world.reconcile(2)
     after = await cluster_world.objects()
     assert {k: o["metadata"]["uid"] for k, o in after.items()} == {k: o["metadata"]["uid"] for k, o in before.items()}
@@ -153,19 +156,19 @@ async def test_labels_that_somebody_took_from_ours_come_back(cluster_world: Clus
     assert pki.text(after["Secret", "orders-ca"], "tls.key") == pki.text(before["Secret", "orders-ca"], "tls.key")
 
 
-async def test_the_copy_of_a_source_of_the_same_name_is_the_user_s(cluster_world: ClusterWorld) -> None:
-    """As docs/backup/second-site.md says to copy it: without labels and owner."""
-    made = await make(cluster_world, "Secret", "orders-replica-tls")
+async def test_secret_copied_from_a_source_with_the_same_name_is_not_modified(cluster_world: ClusterWorld) -> None:
+    """The Secret is copied without labels and owner, as docs/backup/second-site.md describes."""
+    foreign = await create_as_user(cluster_world, "Secret", "orders-replica-tls")
     source = {"host": "orders-rw.prod.svc", "secret": {"name": "orders-replica-tls"}}
     await cluster_world.create(replica={"enabled": True, "source": source})
     await cluster_world.reconcile(2)
     assert await cluster_world.get("Pod", "orders-1") is not None
     assert await reason(cluster_world) == "Creating"
-    assert version(await cluster_world.get("Secret", "orders-replica-tls")) == version(made)
+    assert version(await cluster_world.get("Secret", "orders-replica-tls")) == version(foreign)
 
 
 @pytest.mark.parametrize("spec", [{}, {"superuserAccess": True, "pooler": {"mode": "both"}}, {"instances": 1}])
-async def test_no_name_is_forgotten(cluster_world: ClusterWorld, spec: dict[str, Any]) -> None:
+async def test_conflict_check_covers_every_created_object(cluster_world: ClusterWorld, spec: dict[str, Any]) -> None:
     resource = await cluster_world.create(**spec)
     await cluster_world.reconcile(2)
     known = ownership.names_of(await gather(resource, cluster_world.env))

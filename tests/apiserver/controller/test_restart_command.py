@@ -1,4 +1,4 @@
-"""`matriarch restart`, as a person calls it."""
+"""`matriarch restart`, run as a subprocess."""
 
 from __future__ import annotations
 
@@ -13,23 +13,23 @@ from tests.apiserver.backup_world import World
 
 
 async def _restart(world: World, api_server: ApiServer, name: str) -> tuple[int | None, str]:
-    done = await asyncio.create_subprocess_exec(
+    process = await asyncio.create_subprocess_exec(
         *(sys.executable, "-m", "matriarch.cli.main", "restart", name, "--namespace", world.namespace),
         env={**os.environ, "PYTHONPATH": str(PROJECT / "operator"), "KUBECONFIG": str(api_server.kubeconfig)},
         stdout=asyncio.subprocess.PIPE,
         stderr=asyncio.subprocess.STDOUT,
     )
-    said, _ = await done.communicate()
-    return done.returncode, said.decode()
+    output, _ = await process.communicate()
+    return process.returncode, output.decode()
 
 
-async def test_it_leaves_a_new_wish_and_refuses_what_is_not_there(world: World, api_server: ApiServer) -> None:
+async def test_restart_sets_the_annotation_and_rejects_an_unknown_cluster(world: World, api_server: ApiServer) -> None:
     await world.cluster()
-    code, said = await _restart(world, api_server, "orders")
-    assert code == 0, said
+    code, output = await _restart(world, api_server, "orders")
+    assert code == 0, output
     orders = await world.look("DatabaseCluster", "orders")
     assert orders["metadata"]["annotations"][RESTART]
-    code, said = await _restart(world, api_server, "order")
+    code, output = await _restart(world, api_server, "order")
     assert code != 0
-    assert "order" in said
-    assert "Traceback" not in said
+    assert "order" in output
+    assert "Traceback" not in output

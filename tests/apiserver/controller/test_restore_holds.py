@@ -1,4 +1,4 @@
-"""A cluster whose data a Restore brings, on a real API server: nobody starts before it is there; then it is kept."""
+"""Restore holds on a real API server: no instance starts before the data is restored, and restored data is kept."""
 
 from __future__ import annotations
 
@@ -14,20 +14,20 @@ from tests.apiserver.recovery_world import restore_of
 __all__ = ["cluster_world"]
 
 
-async def test_the_cluster_is_held_and_goes_with_all_it_has(cluster_world: ClusterWorld) -> None:
+async def test_held_cluster_starts_no_pods_and_is_deleted_with_its_volume(cluster_world: ClusterWorld) -> None:
     world = cluster_world
     spec = restore_of({"backup": {"name": "good"}}, "orders")
     metadata = {"name": "back", "namespace": world.namespace}
     restore = await world.kube.create({"kind": "Restore", "metadata": metadata, "spec": spec})
     uid = restore["metadata"]["uid"]
-    notes = {"name": "orders", "namespace": world.namespace, "annotations": {names.FILLED_BY: f"back/{uid}"}}
+    cluster_metadata = {"name": "orders", "namespace": world.namespace, "annotations": {names.FILLED_BY: f"back/{uid}"}}
     cluster = {"version": "17", "instances": 3, "storage": {"size": "1Gi"}}
-    await world.kube.create({"kind": "DatabaseCluster", "metadata": notes, "spec": cluster})
+    await world.kube.create({"kind": "DatabaseCluster", "metadata": cluster_metadata, "spec": cluster})
     await world.reconcile(3)
     objects = await world.objects()
     assert [n for k, n in objects if k == "PersistentVolumeClaim"] == ["orders-1"]
     assert [n for k, n in objects if k == "Pod"] == []
-    assert ("ServiceAccount", "orders-backup") in objects, "the Job reports by it"
+    assert ("ServiceAccount", "orders-backup") in objects, "the Job needs it to report progress"
     for kind, name in (("Lease", "orders"), ("PersistentVolumeClaim", "orders-1")):
         assert objects[kind, name]["metadata"]["annotations"][names.DELETION_POLICY] == "Delete"
     ready = await world.condition("Ready")
@@ -51,9 +51,9 @@ async def test_the_cluster_is_held_and_goes_with_all_it_has(cluster_world: Clust
 
 async def test_a_lifted_hold_starts_instances_and_keeps_their_data(cluster_world: ClusterWorld) -> None:
     world = cluster_world
-    notes = {"name": "orders", "namespace": world.namespace, "annotations": {names.FILLED_BY: "back/u1"}}
+    cluster_metadata = {"name": "orders", "namespace": world.namespace, "annotations": {names.FILLED_BY: "back/u1"}}
     cluster = {"version": "17", "instances": 2, "storage": {"size": "1Gi"}}
-    await world.kube.create({"kind": "DatabaseCluster", "metadata": notes, "spec": cluster})
+    await world.kube.create({"kind": "DatabaseCluster", "metadata": cluster_metadata, "spec": cluster})
     await world.reconcile(2)
     found = await world.get("Lease", "orders")
     assert found is not None
@@ -71,11 +71,11 @@ async def test_a_lifted_hold_starts_instances_and_keeps_their_data(cluster_world
 async def test_a_restored_cluster_that_loses_its_lease_keeps_its_volumes(
     cluster_world: ClusterWorld, lost: str
 ) -> None:
-    """The note of who filled it stays on the resource, and without a Lease nothing says that the hold was lifted."""
+    """The restore annotation stays on the resource, and only the Lease records that the hold was released."""
     world = cluster_world
-    notes = {"name": "orders", "namespace": world.namespace, "annotations": {names.FILLED_BY: "back/u1"}}
+    cluster_metadata = {"name": "orders", "namespace": world.namespace, "annotations": {names.FILLED_BY: "back/u1"}}
     cluster = {"version": "17", "instances": 1, "storage": {"size": "1Gi"}}
-    await world.kube.create({"kind": "DatabaseCluster", "metadata": notes, "spec": cluster})
+    await world.kube.create({"kind": "DatabaseCluster", "metadata": cluster_metadata, "spec": cluster})
     await world.reconcile(2)
     found = await world.get("Lease", "orders")
     assert found is not None

@@ -1,4 +1,4 @@
-"""A rolling update of a cluster that serves, on a real API server."""
+"""A rolling update of a running cluster, on a real API server."""
 
 from __future__ import annotations
 
@@ -6,8 +6,8 @@ from tests.apiserver.backup_world import World
 from tests.apiserver.replacing_world import INSTANCES, orders_of
 
 
-async def test_a_pod_goes_only_if_the_next_one_would_be_taken(world: World) -> None:
-    """A priority class that does not exist would cost one instance after the other."""
+async def test_pod_is_deleted_only_if_its_replacement_would_be_admitted(world: World) -> None:
+    """Otherwise an unknown priority class would take down one instance after another."""
     orders = await orders_of(world)
 
     async def prefer(priority: str) -> None:
@@ -23,4 +23,4 @@ async def test_a_pod_goes_only_if_the_next_one_would_be_taken(world: World) -> N
     assert "missing" in ready[2]
     await prefer("system-cluster-critical")
     await orders.reconcile()
-    assert len(orders.gone) == 1, "one at a time, as ever"
+    assert len(orders.gone) == 1, "Pods must be replaced one at a time"

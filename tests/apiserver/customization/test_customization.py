@@ -13,7 +13,7 @@ from matriarch.kube.errors import Invalid
 from matriarch.resources import names
 from matriarch.resources.metadata import KINDS
 from tests.apiserver import recovery_world, sqlite_world
-from tests.apiserver.backup_world import World, begun
+from tests.apiserver.backup_world import World, start_backup
 from tests.apiserver.cluster_world import SPEC, ClusterWorld, cluster_world
 
 __all__ = ["cluster_world"]
@@ -179,7 +179,7 @@ async def test_a_job_waits_for_an_exhausted_quota_and_names_it(world: World) -> 
     await quota(world.kube, world.namespace, cpu="500m")
     await world.cluster(resources=LIMITED)
     await world.credentials()
-    await begun(world)
+    await start_backup(world)
     reason, message = await ready_reason(world, "Backup", "by-hand")
     assert reason == "PodWaiting"
     assert "exceeded quota" in message
@@ -278,7 +278,7 @@ async def test_schedules_pause_during_hibernation(world: World) -> None:
     await world.make("BackupSchedule", "hourly", {"cluster": "orders", "cron": "0 * * * *", "immediate": False})
     world.env.ahead[0] = 3 * 86400
     assert (await world.look("BackupSchedule", "hourly"))["status"]["phase"] == "Suspended"
-    await world.look_backups("orders")
+    await world.reconcile_backups("orders")
     gauges = METRICS.clusters[world.namespace, "orders"]
     assert not gauges.get("matriarch_backup_unhealthy")
     assert not gauges.get("matriarch_objectives_missed")

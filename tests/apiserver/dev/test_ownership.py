@@ -1,4 +1,4 @@
-"""On a cluster that is a user's own, the project's tools replace nothing that they did not make."""
+"""On a user's own cluster, the development tools replace only what they created."""
 
 from __future__ import annotations
 
@@ -14,9 +14,7 @@ if TYPE_CHECKING:
 
 
 @pytest.mark.parametrize("empty", [False, True])
-def test_a_namespace_that_somebody_else_made_is_refused(
-    kubectl: Kubectl, monkeypatch: pytest.MonkeyPatch, *, empty: bool
-) -> None:
+def test_foreign_namespace_is_refused(kubectl: Kubectl, monkeypatch: pytest.MonkeyPatch, *, empty: bool) -> None:
     monkeypatch.setenv("CLUSTER", "existing")
     name = f"somebodys-{empty}".lower()
     kubectl.run("create", "namespace", name)
@@ -27,7 +25,7 @@ def test_a_namespace_that_somebody_else_made_is_refused(
     assert LABEL not in found["metadata"]["labels"]
 
 
-def test_its_own_is_taken_again(kubectl: Kubectl, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_own_namespace_is_reused(kubectl: Kubectl, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("CLUSTER", "existing")
     made = [own_namespace(kubectl, "ours", team="a") for _ in range(2)]
     assert made == ["ours", "ours"]

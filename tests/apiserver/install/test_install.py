@@ -1,4 +1,4 @@
-"""Helm and kustomize install the same, least rights and all, and what they install is accepted and stays as it is."""
+"""Helm and kustomize install the same objects, with least privilege, and the API server accepts them without drift."""
 
 from __future__ import annotations
 
@@ -61,8 +61,8 @@ def _kustomize(folder: str) -> list[Object]:
     return [obj for obj in yaml.safe_load_all(done.stdout) if obj]
 
 
-def _plain(obj: Object) -> Object:
-    """Without what only says which tool made it."""
+def _without_tool_metadata(obj: Object) -> Object:
+    """Remove the labels and annotations that only identify the installation tool."""
     obj = json.loads(json.dumps(obj))
     labels = obj["metadata"].get("labels", {})
     for name in ("helm.sh/chart", "app.kubernetes.io/managed-by"):
@@ -75,7 +75,10 @@ def _plain(obj: Object) -> Object:
 
 
 def _by_name(objects: list[Object]) -> dict[tuple[str, str, str], Object]:
-    return {(o["kind"], o["metadata"].get("namespace", ""), o["metadata"]["name"]): _plain(o) for o in objects}
+    return {
+        (o["kind"], o["metadata"].get("namespace", ""), o["metadata"]["name"]): _without_tool_metadata(o)
+        for o in objects
+    }
 
 
 @pytest.mark.parametrize(
@@ -86,7 +89,7 @@ def _by_name(objects: list[Object]) -> dict[tuple[str, str, str], Object]:
 def test_helm_and_kustomize_give_the_same_objects(folder: str, values: list[str]) -> None:
     by_helm = _by_name(_template(*values))
     by_kustomize = _by_name(_kustomize(folder))
-    # Helm makes the namespace by --create-namespace.
+    # Helm creates the namespace with --create-namespace.
     assert by_kustomize.pop(("Namespace", "", NAMESPACE))
     assert set(by_helm) == set(by_kustomize)
     for key, obj in by_helm.items():
@@ -100,11 +103,11 @@ def test_the_podmonitor_finds_the_operators_pods_and_port(release: str) -> None:
     (endpoint,) = monitor["podMetricsEndpoints"]
     for objects in (_template(release=release), _kustomize("base")):
         pods = [o["spec"]["template"] for o in objects if o["kind"] == "Deployment"]
-        wanted = monitor["selector"]["matchLabels"].items()
-        (pod,) = [pod for pod in pods if wanted <= pod["metadata"]["labels"].items()]
+        selector_labels = monitor["selector"]["matchLabels"].items()
+        (pod,) = [pod for pod in pods if selector_labels <= pod["metadata"]["labels"].items()]
         (container,) = pod["spec"]["containers"]
         assert endpoint["port"] in {port["name"] for port in container["ports"]}
-    # Without it `namespace` would be the operator's, and clusters of one name would be one.
+    # Without honorLabels, `namespace` would be the operator's, and clusters with the same name would be merged.
     assert (endpoint["path"], endpoint["honorLabels"]) == ("/metrics", True)
 
 
@@ -119,25 +122,25 @@ def test_the_podmonitors_select_the_instances_and_poolers() -> None:
     b = Blueprint(cluster, fill("a", cluster.spec), "image:1", pooler_image="image:1")
     (deployment,) = (o for o in pooler(b) if o["kind"] == "Deployment")
     (component,) = plain["selector"]["matchExpressions"]
-    for made in (
+    for generated in (
         instance_pod(b, "a-1", "uid"),
         deployment["spec"]["template"],
         sqlite_objects.pod(b, create_database=True),
     ):
-        found = made["metadata"]["labels"]
+        found = generated["metadata"]["labels"]
         assert plain["selector"]["matchLabels"].items() <= found.items()
         assert (found[component["key"]] in component["values"], found["app.kubernetes.io/instance"]) == (True, "a")
-        ports = {port["name"]: port["containerPort"] for port in made["spec"]["containers"][0]["ports"]}
+        ports = {port["name"]: port["containerPort"] for port in generated["spec"]["containers"][0]["ports"]}
         assert ports[plain["podMetricsEndpoints"][0]["port"]] == 9187
 
 
-def test_helm_lint_is_strict_and_silent() -> None:
+def test_strict_helm_lint_passes() -> None:
     done = _helm("lint", "--strict", CHART)
     assert done.returncode == 0, done.stdout + done.stderr
 
 
 @pytest.mark.parametrize(
-    ("value", "said"),
+    ("value", "message"),
     [
         ("replica=2", "additional properties 'replica' not allowed"),
         ("image.tagg=1", "additional properties 'tagg' not allowed"),
@@ -149,10 +152,10 @@ def test_helm_lint_is_strict_and_silent() -> None:
         ("crds.enabled=maybe", "got string, want boolean"),
     ],
 )
-def test_a_wrong_value_is_refused_with_its_name(value: str, said: str) -> None:
+def test_a_wrong_value_is_refused_with_its_name(value: str, message: str) -> None:
     done = _helm("template", "matriarch", CHART, "--set", value)
     assert done.returncode != 0
-    assert said in done.stderr
+    assert message in done.stderr
 
 
 def test_values_reach_the_objects() -> None:
@@ -176,7 +179,7 @@ def test_values_reach_the_objects() -> None:
 
 
 def test_the_chart_renders_the_same_everywhere() -> None:
-    """Argo CD only renders templates: whatever asks the cluster, rolls dice or knows of upgrades would drift."""
+    """Argo CD only renders templates, so lookups, random values and upgrade checks would cause drift."""
     text = "".join(p.read_text(encoding="utf-8") for p in (CHART / "templates").rglob("*") if p.is_file())
     assert not re.search(
         r"\blookup\b|\brand(Alpha|Numeric|Ascii|Bytes|Int)|uuidv4|genCA|IsUpgrade|IsInstall|\{\{-? *now\b", text
@@ -184,7 +187,7 @@ def test_the_chart_renders_the_same_everywhere() -> None:
     assert _template() == _template("--is-upgrade")
 
 
-def test_definitions_stay_when_the_release_goes() -> None:
+def test_crds_are_kept_when_the_release_is_uninstalled() -> None:
     crds = [o for o in _template() if o["kind"] == "CustomResourceDefinition"]
     assert {o["metadata"]["annotations"]["helm.sh/resource-policy"] for o in crds} == {"keep"}
     assert len(crds) == len(list((PROJECT / "crds").glob("matriarch.dev_*.yaml")))
@@ -210,7 +213,7 @@ def test_a_second_apply_changes_nothing(kubectl: Kubectl, installed: Path) -> No
 
 @pytest.mark.parametrize("name", ["matriarch", "matriarch-web"])
 @pytest.mark.core
-def test_its_pods_pass_the_restricted_standard(kubectl: Kubectl, installed: Path, name: str) -> None:
+def test_operator_pods_pass_the_restricted_standard(kubectl: Kubectl, installed: Path, name: str) -> None:
     del installed
     template = _by_name(_template("--set=web.tls.secretName=mine"))["Deployment", NAMESPACE, name]["spec"]["template"]
     pod = {"apiVersion": "v1", "kind": "Pod", **template}
@@ -221,20 +224,20 @@ def test_its_pods_pass_the_restricted_standard(kubectl: Kubectl, installed: Path
         kubectl.run("create", "-n", NAMESPACE, "--dry-run=server", "-f", "-", stdin=json.dumps(pod))
 
 
-def test_no_selector_finds_the_pods_of_another_part() -> None:
-    """A budget that counts other Pods protects none; a Service would lead to them."""
+def test_each_selector_matches_the_pods_of_one_component() -> None:
+    """A PodDisruptionBudget that counts other Pods protects none, and a Service would route to them."""
     for objects in (_template("--set=replicas=2"), _kustomize("base")):
         pods = [o["spec"]["template"]["metadata"]["labels"] for o in objects if o["kind"] == "Deployment"]
         assert len(pods) == 2
         for obj in objects:
             if obj["kind"] in {"Deployment", "PodDisruptionBudget", "Service"}:
                 selector = obj["spec"]["selector"]
-                wanted = selector.get("matchLabels", selector).items()
-                assert [wanted <= labels.items() for labels in pods].count(True) == 1, obj["metadata"]["name"]
+                selector_labels = selector.get("matchLabels", selector).items()
+                assert [selector_labels <= labels.items() for labels in pods].count(True) == 1, obj["metadata"]["name"]
 
 
-def test_the_api_may_touch_its_own_certificate_and_nothing_else() -> None:
-    """What it does for people it does with their tokens."""
+def test_web_api_can_access_only_its_own_certificate() -> None:
+    """The web API makes all other requests with the caller's token."""
     subject = {"kind": "ServiceAccount", "name": "matriarch-web", "namespace": NAMESPACE}
     objects = _template()
     bound = [o["roleRef"] for o in objects if subject in o.get("subjects", ())]
@@ -247,7 +250,7 @@ def test_the_api_may_touch_its_own_certificate_and_nothing_else() -> None:
     ]
 
 
-def test_with_a_given_certificate_the_api_has_no_rights_at_all() -> None:
+def test_web_api_has_no_permissions_with_a_user_supplied_certificate() -> None:
     objects = _template("--set=web.tls.secretName=mine")
     web = {key for key in _by_name(objects) if "web" in key[2]}
     assert {kind for kind, _, _ in web} == {"Deployment", "Service", "ServiceAccount"}
@@ -256,7 +259,7 @@ def test_with_a_given_certificate_the_api_has_no_rights_at_all() -> None:
     assert not [key for key in _by_name(_template("--set=web.enabled=false")) if "web" in key[2]]
 
 
-# --- rights -------------------------------------------------------------------------------------------------------
+# --- permissions --------------------------------------------------------------------------------------------------
 
 VERBS = {
     "get": {"get"},
@@ -276,14 +279,14 @@ def _granted(rules: list[Object]) -> set[tuple[str, str, str]]:
 
 
 @pytest.fixture(scope="module")
-def rights() -> set[tuple[str, str, str]]:
-    """(group, resource, verb) of the operator."""
+def permissions() -> set[tuple[str, str, str]]:
+    """The operator's permissions, as (group, resource, verb)."""
     role = next(o for o in _template() if o["kind"] == "ClusterRole" and o["metadata"]["name"] == "matriarch")
     return _granted(role["rules"])
 
 
 def _calls() -> set[tuple[str, str]]:
-    """(method, kind) of every call of the API in the controller's sources whose kind stands there as a word."""
+    """Return (method, kind) for every API call in the controller's source whose kind is a string literal."""
     found = set()
     source = PROJECT / "operator/matriarch"
     for path in [*source.glob("controller/**/*.py"), source / "kube/events.py", source / "kube/lease.py"]:
@@ -301,26 +304,26 @@ def _calls() -> set[tuple[str, str]]:
     return found
 
 
-def _right(kind: str, verb: str, subresource: str = "") -> tuple[str, str, str]:
+def _permission(kind: str, verb: str, subresource: str = "") -> tuple[str, str, str]:
     return KINDS[kind].group, KINDS[kind].plural + subresource, verb
 
 
 @pytest.mark.core
-def test_the_operator_may_do_what_its_sources_do(rights: set[tuple[str, str, str]]) -> None:
+def test_operator_has_permission_for_every_api_call_in_its_source(permissions: set[tuple[str, str, str]]) -> None:
     calls = _calls()
     assert len(calls) > 30
     for method, kind in calls:
         subresource = "/status" if method == "apply_status" else ""
         for verb in VERBS[method]:
-            assert _right(kind, verb, subresource) in rights, f"{method} of {kind}"
+            assert _permission(kind, verb, subresource) in permissions, f"{method} of {kind}"
 
 
-def test_the_operator_may_watch_and_write_everything_that_a_cluster_is_made_of(
-    rights: set[tuple[str, str, str]],
+def test_operator_can_watch_and_write_all_owned_kinds(
+    permissions: set[tuple[str, str, str]],
 ) -> None:
     for kind in OWNED:
         for verb in ("list", "watch", "create", "patch", "delete"):
-            assert _right(kind, verb) in rights, f"{verb} of {kind}"
+            assert _permission(kind, verb) in permissions, f"{verb} of {kind}"
 
 
 def _grants() -> list[list[Object]]:
@@ -330,22 +333,24 @@ def _grants() -> list[list[Object]]:
     return [o["rules"] for o in objects if o["kind"] == "Role"]
 
 
-def test_the_operator_holds_what_it_grants(rights: set[tuple[str, str, str]]) -> None:
-    """The API server lets nobody grant what he does not hold."""
+def test_the_operator_holds_what_it_grants(permissions: set[tuple[str, str, str]]) -> None:
+    """The API server does not let an account grant permissions that it lacks."""
     assert len(_grants()) >= 2
     for rules in _grants():
-        assert _granted(rules) <= rights
+        assert _granted(rules) <= permissions
 
 
-def test_no_right_is_a_wildcard_or_reaches_beyond_the_namespaces(rights: set[tuple[str, str, str]]) -> None:
-    assert not [right for right in rights if "*" in right]
+def test_permissions_have_no_wildcards_and_only_two_are_cluster_scoped(permissions: set[tuple[str, str, str]]) -> None:
+    assert not [permission for permission in permissions if "*" in permission]
     namespaced = {(k.group, k.plural) for k in KINDS.values() if k.namespaced}
-    beyond = {right for right in rights if (right[0], right[1].split("/")[0]) not in namespaced}
+    beyond = {
+        permission for permission in permissions if (permission[0], permission[1].split("/")[0]) not in namespaced
+    }
     assert beyond == {("storage.k8s.io", "storageclasses", "get"), ("", "nodes", "list")}
 
 
-# Calls whose kind does not stand there as a word.
-BUILT = {
+# Calls whose kind is not a string literal.
+DYNAMIC_CALLS = {
     ("replace", "Lease"),  # kube/lease.py, actions.py
     ("replace", "Secret"),  # cluster/certificates.py
     ("create", "DatabaseCluster"),  # restore/reconcile.py: the new cluster
@@ -372,26 +377,30 @@ BUILT = {
 }
 
 
-def test_no_right_is_more_than_is_needed(rights: set[tuple[str, str, str]]) -> None:
+def test_operator_has_no_unneeded_permission(permissions: set[tuple[str, str, str]]) -> None:
     roots = [name for name, kind in KINDS.items() if kind.group == "matriarch.dev"]
-    needed = {_right(kind, verb) for kind in OWNED for verb in ("get", "list", "watch", "create", "patch", "delete")}
-    needed |= {_right(kind, verb) for kind in roots for verb in ("get", "list", "watch")}
-    needed |= {_right(kind, "update", "/finalizers") for kind in roots}  # owner references that block deletion
-    needed |= {_right(kind, "get", "/status") for kind in roots}
-    needed |= {_right("Pod", "get", "/log")}  # the log reviews
-    for method, kind in _calls() | BUILT:
-        needed |= {_right(kind, verb, "/status" if method == "apply_status" else "") for verb in VERBS[method]}
+    needed = {
+        _permission(kind, verb) for kind in OWNED for verb in ("get", "list", "watch", "create", "patch", "delete")
+    }
+    needed |= {_permission(kind, verb) for kind in roots for verb in ("get", "list", "watch")}
+    needed |= {_permission(kind, "update", "/finalizers") for kind in roots}  # owner references that block deletion
+    needed |= {_permission(kind, "get", "/status") for kind in roots}
+    needed |= {_permission("Pod", "get", "/log")}  # the log reviews
+    for method, kind in _calls() | DYNAMIC_CALLS:
+        needed |= {_permission(kind, verb, "/status" if method == "apply_status" else "") for verb in VERBS[method]}
     for rules in _grants():
         needed |= _granted(rules)
-    assert rights - needed == set()
+    assert permissions - needed == set()
 
 
 @pytest.mark.core
-def test_the_real_authorizer_agrees(kubectl: Kubectl, installed: Path) -> None:
+def test_api_server_enforces_the_operator_permissions(kubectl: Kubectl, installed: Path) -> None:
     del installed
-    who = f"--as=system:serviceaccount:{NAMESPACE}:matriarch"
-    kubectl.run("auth", "can-i", "create", "pods", "-n", "any", who)
-    kubectl.run("auth", "can-i", "patch", "databaseclusters.matriarch.dev/x", "--subresource=status", "-n", "any", who)
+    impersonation = f"--as=system:serviceaccount:{NAMESPACE}:matriarch"
+    kubectl.run("auth", "can-i", "create", "pods", "-n", "any", impersonation)
+    kubectl.run(
+        "auth", "can-i", "patch", "databaseclusters.matriarch.dev/x", "--subresource=status", "-n", "any", impersonation
+    )
     beyond = (
         ["patch", "nodes"],
         ["create", "clusterroles"],
@@ -400,15 +409,15 @@ def test_the_real_authorizer_agrees(kubectl: Kubectl, installed: Path) -> None:
     )
     for refused in beyond:
         with pytest.raises(KubectlError):
-            kubectl.run("auth", "can-i", *refused, who)
+            kubectl.run("auth", "can-i", *refused, impersonation)
 
 
-# --- what Roles cannot say ----------------------------------------------------------------------------------------
+# --- admission policies -------------------------------------------------------------------------------------------
 
 
 @pytest.fixture
 def accounts(kubectl: Kubectl, installed: Path) -> Iterator[str]:
-    """A namespace with a cluster's accounts, as the operator makes them, and one that only makes backups."""
+    """A namespace with the RBAC objects of a cluster, and an account that can only create Backups."""
     del installed
     namespace = f"accounts-{uuid.uuid4().hex[:8]}"
     kubectl.run("create", "namespace", namespace)
@@ -416,19 +425,19 @@ def accounts(kubectl: Kubectl, installed: Path) -> Iterator[str]:
     found["metadata"] |= {"namespace": namespace, "uid": "u"}
     cluster = DatabaseCluster.model_validate(found)
     blueprint = Blueprint(cluster, fill("orders", cluster.spec), "image")
-    made = [o for o in access(blueprint, ("orders-1",)) if o["kind"] != "ServiceAccount"]
-    made += pooler_readiness_access(blueprint, ("pooler",))
-    for obj in made:
+    generated = [o for o in access(blueprint, ("orders-1",)) if o["kind"] != "ServiceAccount"]
+    generated += pooler_readiness_access(blueprint, ("pooler",))
+    for obj in generated:
         obj["metadata"].pop("ownerReferences", None)
-    makes = {"apiGroups": ["matriarch.dev"], "resources": ["backups"], "verbs": ["create"]}
+    create_backups = {"apiGroups": ["matriarch.dev"], "resources": ["backups"], "verbs": ["create"]}
     role = {"apiVersion": "rbac.authorization.k8s.io/v1", "kind": "Role", "metadata": {"name": "caller"}}
-    kubectl.apply(*made, {**role, "rules": [makes]}, namespace=namespace)
+    kubectl.apply(*generated, {**role, "rules": [create_backups]}, namespace=namespace)
     kubectl.run(
         "create", "rolebinding", "caller", "--role=caller", f"--serviceaccount={namespace}:caller", "-n", namespace
     )
     caller = f"--as=system:serviceaccount:{namespace}:caller"
     forged = _backup("probe", **{"matriarch.dev/schedule": "x"})
-    for _ in range(60):  # the API server takes new policies up after a moment
+    for _ in range(60):  # new policies take effect after a short delay
         try:
             kubectl.run("create", "--dry-run=server", "-n", namespace, "-f", "-", caller, stdin=forged)
         except KubectlError:
@@ -445,15 +454,15 @@ def _backup(name: str, **labels: str) -> str:
     )
 
 
-def test_a_job_says_how_far_it_is_and_nothing_else(kubectl: Kubectl, accounts: str) -> None:
+def test_job_can_update_only_the_progress_in_backup_status(kubectl: Kubectl, accounts: str) -> None:
     """The operator takes a backup's store and its Secrets from that status."""
     kubectl.run("create", "-n", accounts, "-f", "-", stdin=_backup("files"))
     job = f"--as=system:serviceaccount:{accounts}:orders-backup"
 
-    def patch(status: Object, *who: str) -> None:
+    def patch(status: Object, *impersonation: str) -> None:
         kubectl.run(
             "patch", "backup", "files", "-n", accounts, "--subresource=status", "--type=merge", "-p",
-            json.dumps({"status": status}), *who,
+            json.dumps({"status": status}), *impersonation,
         )  # fmt: skip
 
     patch({"phase": "Running", "backupName": "b"})
@@ -463,7 +472,7 @@ def test_a_job_says_how_far_it_is_and_nothing_else(kubectl: Kubectl, accounts: s
             patch(status, job)
 
 
-def test_who_only_makes_backups_pushes_none_out(kubectl: Kubectl, accounts: str) -> None:
+def test_create_only_account_cannot_trigger_retention_with_a_schedule_label(kubectl: Kubectl, accounts: str) -> None:
     caller = f"--as=system:serviceaccount:{accounts}:caller"
     nightly = {"matriarch.dev/schedule": "nightly"}
     kubectl.run("create", "-n", accounts, "-f", "-", caller, stdin=_backup("mine"))
@@ -480,7 +489,7 @@ def test_who_only_makes_backups_pushes_none_out(kubectl: Kubectl, accounts: str)
     kubectl.run("create", "-n", accounts, "-f", "-", stdin=_backup("real", **nightly))
 
 
-def test_an_agent_leads_clients_of_no_other_service(kubectl: Kubectl, accounts: str) -> None:
+def test_agent_cannot_redirect_the_traffic_of_another_service(kubectl: Kubectl, accounts: str) -> None:
     labels = {"matriarch.dev/cluster": "orders", "kubernetes.io/service-name": "orders-rw"}
     slice_ = {
         "apiVersion": "discovery.k8s.io/v1", "kind": "EndpointSlice", "addressType": "IPv4", "endpoints": [],
@@ -491,13 +500,13 @@ def test_an_agent_leads_clients_of_no_other_service(kubectl: Kubectl, accounts: 
         "apiVersion": "v1", "kind": "Pod", "spec": {"containers": [container]},
         "metadata": {"name": "orders-1", "labels": {"matriarch.dev/cluster": "orders"}},
     }  # fmt: skip
-    with suppress(KubectlError):  # there is one already where its controller runs
+    with suppress(KubectlError):  # it already exists if the ServiceAccount controller runs
         kubectl.run("create", "serviceaccount", "default", "-n", accounts)
     kubectl.apply(slice_, pod, namespace=accounts)
     agent = f"--as=system:serviceaccount:{accounts}:orders"
 
-    def label(kind: str, name: str, value: str, *who: str) -> None:
-        kubectl.run("label", kind, name, value, "-n", accounts, "--overwrite", *who)
+    def label(kind: str, name: str, value: str, *impersonation: str) -> None:
+        kubectl.run("label", kind, name, value, "-n", accounts, "--overwrite", *impersonation)
 
     label("pod", "orders-1", "matriarch.dev/role=primary", agent)
     kubectl.run("annotate", "endpointslice", "orders-rw", "matriarch.dev/epoch=2", "-n", accounts, agent)
@@ -518,9 +527,9 @@ def test_an_agent_changes_only_the_readiness_of_its_own_poolers(kubectl: Kubectl
     kubectl.run("create", "role", "read", "--verb=get", "--resource=pods/status", "-n", accounts)
     kubectl.run("create", "rolebinding", "read", "--role=read", f"--serviceaccount={accounts}:orders", "-n", accounts)
 
-    def patch(name: str, change: Object, *who: str) -> None:
+    def patch(name: str, change: Object, *impersonation: str) -> None:
         arguments = ("--subresource=status", "--type=merge", "-p", json.dumps(change))
-        kubectl.run("patch", "pod", name, "-n", accounts, *arguments, *who)
+        kubectl.run("patch", "pod", name, "-n", accounts, *arguments, *impersonation)
 
     not_ready = {"status": {"conditions": [{"type": "Ready", "status": "False"}]}}
     patch("pooler", {"status": {"podIP": "192.0.2.1"}})
@@ -599,7 +608,7 @@ async def test_naming_a_secret_needs_permission_to_read_it(
             return "Deny" if done.returncode else "Warn"
         return done.stderr or "Allow"
 
-    async with asyncio.timeout(60):  # the API server takes up a binding after a moment
+    async with asyncio.timeout(60):  # a binding takes effect after a short delay
         while submit(role("theirs")) != action:  # noqa: ASYNC110
             await asyncio.sleep(0.5)
     assert {submit(each) for each in (manifest("DatabaseRole"), role("mine"), index("mine"))} == {"Allow"}

@@ -12,7 +12,7 @@ FILE = "backup-2026-03-01T02:00:00.000Z-abcdef2345.sql.gz.enc"
 
 
 async def source(world: World) -> None:
-    """A cluster with a complete Backup, made as the reconciler makes it."""
+    """Create a cluster, and reconcile a Backup of it to completion."""
     await world.credentials()
     await world.cluster(bootstrap={"database": "shop", "owner": "keeper"}, primary="orders-1")
     await world.serve_authority("orders")
@@ -24,12 +24,12 @@ async def source(world: World) -> None:
 
 
 async def verified(world: World, name: str) -> Object:
-    """The check of the backup ended well."""
+    """Complete the Restore's verification Job, and return the reconciled Restore."""
     await world.look("Restore", name)
     (job,) = await world.jobs("verify")
-    told = task_of(job).verify
-    assert told is not None
-    checked = backup_result(FILE if told.backup == "latest" else told.backup, task="verify")
+    task = task_of(job).verify
+    assert task is not None
+    checked = backup_result(FILE if task.backup == "latest" else task.backup, task="verify")
     await world.finish(job, checked)
     return await world.look("Restore", name)
 

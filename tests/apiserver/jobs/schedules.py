@@ -14,19 +14,19 @@ from tests.apiserver.backup_world import World, backup_result, condition
 
 
 async def hourly(world: World, **spec: object) -> Object:
-    """A schedule whose first time has come."""
+    """Create an hourly schedule, and advance the clock to its first run."""
     await world.make("BackupSchedule", "hourly", {"cluster": "orders", "cron": "0 * * * *", "immediate": False, **spec})
     schedule = await world.look("BackupSchedule", "hourly")
-    assert await world.kube.list("Backup", world.namespace) == [], "a backup before the first time"
-    await to(world, schedule["status"]["nextRun"])
+    assert await world.kube.list("Backup", world.namespace) == [], "a backup was created before it was due"
+    await advance_clock_to(world, schedule["status"]["nextRun"])
     return await world.look("BackupSchedule", "hourly")
 
 
-async def to(world: World, time: str) -> None:
-    """Put the controller's clock to a second after this time."""
-    there = parse_time(time)
-    assert there is not None
-    world.env.ahead[0] += (there - world.env.now() + timedelta(seconds=1)).total_seconds()
+async def advance_clock_to(world: World, time: str) -> None:
+    """Set the controller's clock to one second after `time`."""
+    target = parse_time(time)
+    assert target is not None
+    world.env.ahead[0] += (target - world.env.now() + timedelta(seconds=1)).total_seconds()
 
 
 async def complete(world: World, name: str) -> Object:
@@ -61,22 +61,22 @@ def passed(backup: Object, **more: Any) -> Result:
     return Result(ok=True, task="drill", reason=Reason.COMPLETED, message="It came back in 12 s.", drill=done)
 
 
-async def _past_the_drill_of_this_hour(world: World) -> None:
-    """Between now and the first backup, at the full hour, no drill is due: whatever time of day the test runs at."""
+async def _skip_drill_of_current_hour(world: World) -> None:
+    """Set the clock so that no drill is due before the first backup, whenever the test runs."""
     now = world.env.now()
     world.env.ahead[0] += (now.replace(minute=45, second=0, microsecond=0) - now).total_seconds()
 
 
-async def drilled(world: World, **spec: Any) -> tuple[Object, Object, Object]:
-    """A schedule with a complete backup whose first drill is at work: the schedule, the Backup, the Job."""
-    await _past_the_drill_of_this_hour(world)
+async def start_drill(world: World, **spec: Any) -> tuple[Object, Object, Object]:
+    """Complete a schedule's first backup and start its first drill. Return the schedule, the Backup and the Job."""
+    await _skip_drill_of_current_hour(world)
     await world.credentials()
     await world.cluster(**spec.pop("cluster", {}))
     schedule = await hourly(world, **{"drill": DRILL, **spec})
-    (made,) = await world.kube.list("Backup", world.namespace)
-    backup = await complete(world, made["metadata"]["name"])
+    (created,) = await world.kube.list("Backup", world.namespace)
+    backup = await complete(world, created["metadata"]["name"])
     assert condition(schedule, "Restorable") == ("Unknown", "NotDrilled")
-    await to(world, schedule["status"]["drill"]["nextRun"])
+    await advance_clock_to(world, schedule["status"]["drill"]["nextRun"])
     schedule = await world.look("BackupSchedule", "hourly")
     (job,) = await world.jobs("drill")
     return schedule, backup, job

@@ -1,4 +1,4 @@
-"""Backups on a real API server: the Job as it is accepted, statuses, refusals, and a controller that dies anywhere."""
+"""Backups on a real API server: the Job's spec, statuses, rejections, and controller crashes at every write."""
 
 from __future__ import annotations
 
@@ -12,15 +12,25 @@ from matriarch.common.reasons import Reason
 from matriarch.kube.client import Object
 from matriarch.kube.errors import Initializing, Invalid, WebhookUnavailable
 from matriarch.kube.listing import backups_of
-from tests.apiserver.backup_world import IMAGE, S3, SYSTEM, Dying, World, backup_result, begun, condition, failure
+from tests.apiserver.backup_world import (
+    IMAGE,
+    S3,
+    SYSTEM,
+    ControllerCrash,
+    World,
+    backup_result,
+    condition,
+    failure,
+    start_backup,
+)
 from tests.apiserver.backup_world import task as task_of
 
 
 @pytest.mark.core
-async def test_a_backup_by_hand_becomes_a_job_and_then_complete(world: World) -> None:
+async def test_manual_backup_runs_a_job_and_completes(world: World) -> None:
     await world.credentials()
     await world.cluster()
-    backup, job = await begun(world)
+    backup, job = await start_backup(world)
     status = backup["status"]
     assert status["phase"] == "Running"
     assert status["backupName"].endswith(f"-{status['id']}.sql.gz.enc")
@@ -50,29 +60,29 @@ async def test_a_backup_by_hand_becomes_a_job_and_then_complete(world: World) ->
     assert condition(cluster, "Available") == ("True", "PrimaryServes"), "another writer's condition was touched"
 
 
-async def test_a_job_is_as_urgent_as_its_cluster(world: World) -> None:
+async def test_job_inherits_cluster_priority_class(world: World) -> None:
     await world.credentials()
     await world.cluster(scheduling={"priorityClassName": "databases"})
-    _, job = await begun(world)
+    _, job = await start_backup(world)
     assert job["spec"]["template"]["spec"]["priorityClassName"] == "databases"
 
 
-async def test_no_job_runs_under_the_account_of_somebody_else(world: World) -> None:
+async def test_job_does_not_use_a_foreign_service_account(world: World) -> None:
     await world.credentials()
     await world.cluster()
-    theirs = {"metadata": {"labels": {"matriarch.dev/cluster": None}}}
-    await world.kube.patch("ServiceAccount", world.namespace, "orders-backup", theirs)
-    _, job = await begun(world)
+    unlabelled = {"metadata": {"labels": {"matriarch.dev/cluster": None}}}
+    await world.kube.patch("ServiceAccount", world.namespace, "orders-backup", unlabelled)
+    _, job = await start_backup(world)
     pod = job["spec"]["template"]["spec"]
     assert pod["automountServiceAccountToken"] is False
     assert pod.get("serviceAccountName", "default") == "default"
 
 
 @pytest.mark.core
-async def test_the_job_s_pod_is_restricted_bounded_and_holds_no_secret(world: World) -> None:
+async def test_job_pod_is_restricted_has_limits_and_contains_no_secret(world: World) -> None:
     await world.credentials()
     await world.cluster()
-    backup, job = await begun(world)
+    backup, job = await start_backup(world)
     spec = job["spec"]
     pod = spec["template"]["spec"]
     container = pod["containers"][0]
@@ -91,15 +101,15 @@ async def test_the_job_s_pod_is_restricted_bounded_and_holds_no_secret(world: Wo
     assert spec["podReplacementPolicy"] == "Failed"
     owner = job["metadata"]["ownerReferences"][0]
     assert (owner["kind"], owner["uid"]) == ("Backup", backup["metadata"]["uid"])
-    told = task_of(job)
-    assert told.task == "backup"
-    assert told.backup is not None
-    assert told.backup.name == backup["status"]["backupName"]
-    assert told.store.s3 is not None
-    assert told.store.s3.prefix == f"here/{world.namespace}/orders-{SYSTEM}"
-    assert told.server is not None
-    assert told.server.hosts == (f"orders-ro.{world.namespace}.svc", f"orders-rw.{world.namespace}.svc")
-    assert told.server.prefer == "standby"
+    task = task_of(job)
+    assert task.task == "backup"
+    assert task.backup is not None
+    assert task.backup.name == backup["status"]["backupName"]
+    assert task.store.s3 is not None
+    assert task.store.s3.prefix == f"here/{world.namespace}/orders-{SYSTEM}"
+    assert task.server is not None
+    assert task.server.hosts == (f"orders-ro.{world.namespace}.svc", f"orders-rw.{world.namespace}.svc")
+    assert task.server.prefer == "standby"
     assert {m["mountPath"] for m in container["volumeMounts"]} == {
         "/tmp",
         "/etc/matriarch/tls",
@@ -107,11 +117,11 @@ async def test_the_job_s_pod_is_restricted_bounded_and_holds_no_secret(world: Wo
         "/etc/matriarch/store",
     }
     selected = await world.kube.list("Job", world.namespace, {"matriarch.dev/cluster": ""})
-    assert selected == [], "a Job is taken for a part of the cluster"
+    assert selected == [], "the Job is labelled as part of the cluster"
 
 
 @pytest.mark.parametrize(
-    ("missing", "reason", "says"),
+    ("missing", "reason", "message"),
     [
         (
             "credentials",
@@ -120,7 +130,8 @@ async def test_the_job_s_pod_is_restricted_bounded_and_holds_no_secret(world: Wo
         ),
         ("entry", "MissingSecretKey", "Secret s3 has no SECRET_ACCESS_KEY"),
         ("matriarch.dev/cluster", "InvalidSecret", "Secret s3 belongs to a cluster"),
-        ("matriarch.dev/backup-of", "InvalidSecret", "Secret s3 belongs to a cluster"),  # as the key that we make
+        # The label of the generated key.
+        ("matriarch.dev/backup-of", "InvalidSecret", "Secret s3 belongs to a cluster"),
         ("key", "MissingSecret", "Secret mine does not exist; it must hold the backup encryption key"),
         ("bad key", "InvalidSecret", "does not contain a valid encryption key"),
         ("cluster", "MissingCluster", "There is no DatabaseCluster orders"),
@@ -129,8 +140,8 @@ async def test_the_job_s_pod_is_restricted_bounded_and_holds_no_secret(world: Wo
         ("instances", "ClusterNotReady", "No instance of orders is ready"),
     ],
 )
-async def test_what_is_missing_is_said_before_any_job_is_made(
-    world: World, missing: str, reason: str, says: str
+async def test_missing_prerequisite_is_reported_before_a_job_is_created(
+    world: World, missing: str, reason: str, message: str
 ) -> None:
     own_key = {"backup": {"stores": [S3], "encryption": {"keySecret": {"name": "mine"}}}}
     if missing == "entry":
@@ -152,12 +163,12 @@ async def test_what_is_missing_is_said_before_any_job_is_made(
     backup = await world.look("Backup", "by-hand")
     ready = next(c for c in backup["status"]["conditions"] if c["type"] == "Ready")
     assert (ready["status"], ready["reason"]) == ("False", reason)
-    assert says in ready["message"]
+    assert message in ready["message"]
     assert await world.jobs() == []
     assert "backupName" not in backup["status"]
 
 
-async def test_it_goes_on_when_what_was_missing_comes(world: World) -> None:
+async def test_backup_starts_when_missing_secret_is_created(world: World) -> None:
     await world.cluster()
     await world.make("Backup", "by-hand", {"cluster": "orders"})
     assert condition(await world.look("Backup", "by-hand"), "Ready") == ("False", "MissingSecret")
@@ -167,10 +178,10 @@ async def test_it_goes_on_when_what_was_missing_comes(world: World) -> None:
     assert len(await world.jobs()) == 1
 
 
-async def test_a_job_s_word_is_the_backup_s_error(world: World) -> None:
+async def test_job_error_is_reported_in_backup_status(world: World) -> None:
     await world.credentials()
     await world.cluster()
-    _, job = await begun(world)
+    _, job = await start_backup(world)
     await world.refuse(job, failure("backup", Reason.BUCKET_MISSING, "Bucket backups does not exist: create it."))
     backup = await world.look("Backup", "by-hand")
     assert backup["status"]["phase"] == "Failed"
@@ -185,7 +196,7 @@ async def test_a_job_s_word_is_the_backup_s_error(world: World) -> None:
     assert condition(cluster, "BackupHealthy") == ("False", "LastBackupFailed")
 
 
-async def test_one_backup_of_a_cluster_at_a_time_in_order(world: World) -> None:
+async def test_backups_of_a_cluster_run_one_at_a_time_in_creation_order(world: World) -> None:
     await world.credentials()
     await world.cluster()
     for name in ("c-first", "b-second", "a-third"):
@@ -208,49 +219,49 @@ async def test_one_backup_of_a_cluster_at_a_time_in_order(world: World) -> None:
     assert created == sorted(created)
 
 
-async def _selected(world: World) -> list[Object]:
+async def _list_with_field_selector(world: World) -> list[Object]:
     for _ in range(300):
         try:
             return await world.kube.list("Backup", world.namespace, fields={"spec.cluster": "orders"})
         except Initializing:
             await asyncio.sleep(0.2)
-    raise AssertionError("the API server never selected anything")
+    raise AssertionError("the field selector never became available")
 
 
 async def test_the_server_selects_the_backups_of_one_cluster(world: World) -> None:
     for name, cluster in (("one", "orders"), ("two", "other"), ("three", "orders")):
         await world.make("Backup", name, {"cluster": cluster})
-    found = await backups_of(world.kube, world.namespace, "orders")  # whether it selects already or not
+    found = await backups_of(world.kube, world.namespace, "orders")  # works even before the field selector does
     assert {b["metadata"]["name"] for b in found} == {"one", "three"}
-    selected = await _selected(world)
+    selected = await _list_with_field_selector(world)
     assert [b["metadata"]["name"] for b in selected] == [b["metadata"]["name"] for b in found]
-    with pytest.raises(Invalid):  # what an API server says that can't: then all are read
+    with pytest.raises(Invalid):  # the error for an unsupported selector, after which all objects are listed
         await world.kube.list("BackupSchedule", world.namespace, fields={"spec.cluster": "orders"})
 
 
-async def test_a_job_that_vanished_is_made_again_for_the_same_name(world: World) -> None:
+async def test_deleted_job_is_recreated_with_the_same_backup_name(world: World) -> None:
     await world.credentials()
     await world.cluster()
-    backup, job = await begun(world)
+    backup, job = await start_backup(world)
     await world.kube.delete("Job", world.namespace, job["metadata"]["name"])
     again = await world.look("Backup", "by-hand")
     assert again["status"]["attempt"] == 2
     assert again["status"]["backupName"] == backup["status"]["backupName"]
-    remade = (await world.jobs("backup"))[0]
-    assert remade["metadata"]["name"] != job["metadata"]["name"]
-    told = task_of(remade)
-    told_before = task_of(job)
-    assert told.backup == told_before.backup
+    recreated = (await world.jobs("backup"))[0]
+    assert recreated["metadata"]["name"] != job["metadata"]["name"]
+    task = task_of(recreated)
+    original_task = task_of(job)
+    assert task.backup == original_task.backup
 
 
-async def test_a_backup_that_lacked_memory_names_the_field_that_gives_more(world: World) -> None:
+async def test_out_of_memory_error_names_the_job_memory_field(world: World) -> None:
     def limit(job: Object) -> str:
         found: str = job["spec"]["template"]["spec"]["containers"][0]["resources"]["limits"]["memory"]
         return found
 
     await world.credentials()
     await world.cluster()
-    _, job = await begun(world)
+    _, job = await start_backup(world)
     await world.pod_ends(job, None, code=137, reason="OOMKilled")
     await world.job_ends(job, failed="BackoffLimitExceeded")
     failed = await world.look("Backup", "by-hand")
@@ -260,26 +271,26 @@ async def test_a_backup_that_lacked_memory_names_the_field_that_gives_more(world
     )
     more = {"spec": {"backup": {"jobMemory": "2Gi"}}}
     await world.kube.patch("DatabaseCluster", world.namespace, "orders", more)
-    _, again = await begun(world, "next")
+    _, again = await start_backup(world, "next")
     assert (limit(job), limit(again)) == ("256Mi", "2Gi")
 
 
-@pytest.mark.parametrize("dies_before", range(12))
-async def test_a_controller_that_dies_before_any_of_its_writes_makes_one_backup(world: World, dies_before: int) -> None:
+@pytest.mark.parametrize("crash_before", range(12))
+async def test_controller_crash_before_any_write_yields_one_backup(world: World, crash_before: int) -> None:
     await world.credentials()
     await world.cluster()
     await world.make("Backup", "by-hand", {"cluster": "orders"})
     world.kube.changes = 0
-    world.kube.dies_before = dies_before
+    world.kube.crash_before = crash_before
     names = set()
     for _ in range(4):
-        with suppress(Dying):
+        with suppress(ControllerCrash):
             await world.look("Backup", "by-hand")
         for job in await world.jobs("backup"):
-            told = task_of(job).backup
-            assert told is not None
-            names.add(told.name)
-        world.kube.dies_before = None  # it comes back, and lives
+            task = task_of(job).backup
+            assert task is not None
+            names.add(task.name)
+        world.kube.crash_before = None  # the restarted controller does not crash again
         world.forget()
     jobs = await world.jobs("backup")
     assert len(jobs) == 1
@@ -292,23 +303,23 @@ async def test_a_controller_that_dies_before_any_of_its_writes_makes_one_backup(
     assert len(await world.jobs("backup")) == 1
 
 
-async def test_a_pod_on_a_node_that_is_gone_does_not_hold_up_the_job(world: World) -> None:
+async def test_pod_on_a_lost_node_does_not_block_the_job(world: World) -> None:
     await world.credentials()
     await world.cluster()
-    _, job = await begun(world)
+    _, job = await start_backup(world)
     spec = {**job["spec"]["template"]["spec"], "nodeName": "gone"}
     labels = {"batch.kubernetes.io/job-name": job["metadata"]["name"]}
     await world.make("Pod", "lost", spec, metadata={"labels": labels})
     await world.kube.delete("Pod", world.namespace, "lost", grace=60)  # as the eviction from a lost node does
     await world.look("Backup", "by-hand")
-    assert await world.kube.get("Pod", world.namespace, "lost") is not None, "its node may still end it"
+    assert await world.kube.get("Pod", world.namespace, "lost") is not None, "its node may still terminate it"
     world.env.ahead[0] += 180
     backup = await world.look("Backup", "by-hand")
     assert await world.kube.get("Pod", world.namespace, "lost") is None
     assert backup["status"]["phase"] == "Running"
 
 
-async def test_a_job_that_a_quota_refuses_is_said_and_tried_again(world: World) -> None:
+async def test_job_rejected_by_quota_is_reported_and_retried(world: World) -> None:
     await world.credentials()
     await world.cluster()
     hard = {"hard": {"count/jobs.batch": "0"}}
@@ -329,8 +340,10 @@ async def test_a_job_that_a_quota_refuses_is_said_and_tried_again(world: World) 
     assert len(await world.jobs("backup")) == 1
 
 
-async def test_so_is_one_that_a_webhook_keeps_from_being_made(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Otherwise the backup would say that it starts, for ever, and others would wait behind it."""
+async def test_job_rejected_by_webhook_is_reported_and_eventually_fails(
+    world: World, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Otherwise the Backup would report that it is starting forever, and block later backups."""
     await world.credentials()
     await world.cluster()
     create = world.kube.create

@@ -1,4 +1,4 @@
-"""Schedules on a real API server: what is due, retention after a success, records, lines that never fire."""
+"""Backup schedules on a real API server: due runs, retention, Backup objects, and invalid cron expressions."""
 
 from __future__ import annotations
 
@@ -11,13 +11,13 @@ from matriarch.jobs.result import ExpiringBackup, Result
 from matriarch.kube.client import Object
 from tests.apiserver.backup_world import S3, SYSTEM, World, condition
 from tests.apiserver.backup_world import task as task_of
-from tests.apiserver.jobs.schedules import complete, hourly, to
+from tests.apiserver.jobs.schedules import advance_clock_to, complete, hourly
 
 HOUR = 3600.0
 
 
 @pytest.mark.core
-async def test_a_backup_when_it_is_due_named_by_its_time(world: World) -> None:
+async def test_due_backup_is_created_and_named_after_its_scheduled_time(world: World) -> None:
     await world.credentials()
     await world.cluster()
     schedule = await hourly(world)
@@ -25,19 +25,19 @@ async def test_a_backup_when_it_is_due_named_by_its_time(world: World) -> None:
     due = parse_time(schedule["status"]["lastRun"])
     assert due is not None
     assert backup["metadata"]["name"] == f"hourly-{due:%Y%m%d%H%M%S}"
-    assert not backup["metadata"].get("ownerReferences"), "the record would go with the schedule"
+    assert not backup["metadata"].get("ownerReferences"), "the Backup would be deleted with the schedule"
     assert schedule["status"]["active"] == [backup["metadata"]["name"]]
     assert condition(schedule, "Ready") == ("True", "Scheduled")
     await world.look("BackupSchedule", "hourly")
     assert len(await world.kube.list("Backup", world.namespace)) == 1
     (job,) = await world.jobs("backup")
-    told = task_of(job).backup
-    assert told is not None
-    assert told.schedule == "hourly"
-    assert told.scheduled_for == schedule["status"]["lastRun"]
+    task = task_of(job).backup
+    assert task is not None
+    assert task.schedule == "hourly"
+    assert task.scheduled_for == schedule["status"]["lastRun"]
 
 
-async def test_a_controller_that_was_away_makes_up_for_one_run(world: World) -> None:
+async def test_controller_catches_up_one_run_after_downtime(world: World) -> None:
     await world.credentials()
     await world.cluster()
     await hourly(world)
@@ -48,12 +48,12 @@ async def test_a_controller_that_was_away_makes_up_for_one_run(world: World) -> 
     assert len(await world.kube.list("Backup", world.namespace)) == 2
 
 
-async def test_no_second_backup_while_one_is_at_work_and_none_while_suspended(world: World) -> None:
+async def test_no_backup_starts_while_one_is_running_or_the_schedule_is_suspended(world: World) -> None:
     await world.credentials()
     await world.cluster()
     schedule = await hourly(world)
     (first,) = await world.kube.list("Backup", world.namespace)
-    await to(world, schedule["status"]["nextRun"])
+    await advance_clock_to(world, schedule["status"]["nextRun"])
     await world.look("BackupSchedule", "hourly")
     assert len(await world.kube.list("Backup", world.namespace)) == 1
     suspend = {"spec": {"suspend": True}}
@@ -66,14 +66,14 @@ async def test_no_second_backup_while_one_is_at_work_and_none_while_suspended(wo
     world.env.ahead[0] += 20 * HOUR
     await world.kube.patch("BackupSchedule", world.namespace, "hourly", {"spec": {"suspend": False}})
     schedule = await world.look("BackupSchedule", "hourly")
-    assert len(await world.kube.list("Backup", world.namespace)) == 1, "what was missed while suspended is not made up"
-    await to(world, schedule["status"]["nextRun"])
+    assert len(await world.kube.list("Backup", world.namespace)) == 1, "a run missed during suspension was started"
+    await advance_clock_to(world, schedule["status"]["nextRun"])
     await world.look("BackupSchedule", "hourly")
     assert len(await world.kube.list("Backup", world.namespace)) == 2
 
 
 @pytest.mark.core
-async def test_retention_follows_a_success_and_takes_the_records_along(world: World) -> None:
+async def test_retention_runs_after_a_successful_backup_and_deletes_expired_backup_objects(world: World) -> None:
     await world.credentials()
     await world.cluster()
     schedule = await hourly(world, retention={"count": 1})
@@ -81,17 +81,17 @@ async def test_retention_follows_a_success_and_takes_the_records_along(world: Wo
     old = await complete(world, first["metadata"]["name"])
     schedule = await world.look("BackupSchedule", "hourly")
     (job,) = await world.jobs("retain")
-    told = task_of(job)
-    assert told.retain is not None
-    assert (told.retain.days, told.retain.count, told.retain.schedule) == (None, 1, "hourly")
-    assert told.store.s3 is not None
-    assert told.store.s3.prefix == f"here/{world.namespace}/orders-{SYSTEM}"
+    task = task_of(job)
+    assert task.retain is not None
+    assert (task.retain.days, task.retain.count, task.retain.schedule) == (None, 1, "hourly")
+    assert task.store.s3 is not None
+    assert task.store.s3.prefix == f"here/{world.namespace}/orders-{SYSTEM}"
     assert schedule["status"]["retention"]["after"] == first["metadata"]["uid"]
     await world.finish(job, Result(ok=True, task="retain", reason=Reason.COMPLETED, message="Kept 1.", backups=1))
     schedule = await world.look("BackupSchedule", "hourly")
     assert schedule["status"]["retention"]["kept"] == 1
     assert len(await world.jobs("retain")) == 1, "retention ran twice for one backup"
-    await to(world, schedule["status"]["nextRun"])
+    await advance_clock_to(world, schedule["status"]["nextRun"])
     await world.look("BackupSchedule", "hourly")
     second = next(
         b for b in await world.kube.list("Backup", world.namespace) if b["metadata"]["uid"] != first["metadata"]["uid"]
@@ -108,7 +108,7 @@ async def test_retention_follows_a_success_and_takes_the_records_along(world: Wo
     assert left == [second["metadata"]["name"]]
 
 
-async def test_every_rule_and_pin_reaches_retention_and_what_goes_next_is_shown(world: World) -> None:
+async def test_retention_receives_all_rules_and_pins_and_reports_expiring_backups(world: World) -> None:
     await world.credentials()
     await world.cluster()
     rules = {"daily": 7, "weekly": 4, "monthly": 12, "yearly": 3}
@@ -119,21 +119,23 @@ async def test_every_rule_and_pin_reaches_retention_and_what_goes_next_is_shown(
     backup = await complete(world, first["metadata"]["name"])
     await world.look("BackupSchedule", "hourly")
     (job,) = await world.jobs("retain")
-    told = task_of(job).retain
-    assert told is not None
-    assert (told.days, told.count) == (None, None), "a rule was set, so the default is not"
-    assert {name: getattr(told, name) for name in rules} == rules
-    assert (told.grace_hours, told.dry_run, told.pinned) == (24, True, (backup["status"]["id"],))
-    going = (ExpiringBackup(name="backup-1", after="2026-01-15T02:00:00Z"),)
-    word = Result(ok=True, task="retain", reason=Reason.COMPLETED, message="ok", backups=9, going=going, going_count=3)
-    await world.finish(job, word)
-    for _ in range(2):  # and it stays there
+    task = task_of(job).retain
+    assert task is not None
+    assert (task.days, task.count) == (None, None), "the default must not apply when a rule is set"
+    assert {name: getattr(task, name) for name in rules} == rules
+    assert (task.grace_hours, task.dry_run, task.pinned) == (24, True, (backup["status"]["id"],))
+    expiring = (ExpiringBackup(name="backup-1", after="2026-01-15T02:00:00Z"),)
+    result = Result(
+        ok=True, task="retain", reason=Reason.COMPLETED, message="ok", backups=9, going=expiring, going_count=3
+    )
+    await world.finish(job, result)
+    for _ in range(2):  # the second reconcile must preserve the status
         seen = (await world.look("BackupSchedule", "hourly"))["status"]["retention"]
         assert seen["expiring"] == [{"backup": "backup-1", "after": "2026-01-15T02:00:00Z"}]
         assert seen["expiringTotal"] == 3
 
 
-async def test_a_store_that_refuses_deletions_fails_no_backup_and_is_shown(world: World) -> None:
+async def test_denied_deletion_is_reported_and_fails_no_backup(world: World) -> None:
     await world.credentials()
     await world.cluster()
     await hourly(world)
@@ -149,7 +151,7 @@ async def test_a_store_that_refuses_deletions_fails_no_backup_and_is_shown(world
     assert len(await world.kube.list("Backup", world.namespace)) == 1
 
 
-async def test_what_keeps_retention_from_starting_is_shown_until_it_is_mended(world: World) -> None:
+async def test_missing_delete_credentials_are_reported_until_fixed(world: World) -> None:
     await world.credentials()
     await world.cluster(stores=[{**S3, "s3": {**S3["s3"], "deleteCredentials": {"secretName": "s3-delete"}}}])
     await hourly(world)
@@ -160,8 +162,8 @@ async def test_what_keeps_retention_from_starting_is_shown_until_it_is_mended(wo
     await world.make("Secret", "s3-delete", stringData={"ACCESS_KEY_ID": "a"})
     schedule = await world.look("BackupSchedule", "hourly")
     assert "has no SECRET_ACCESS_KEY" in schedule["status"]["retention"]["frozen"]
-    whole = {"stringData": {"SECRET_ACCESS_KEY": "b"}}
-    await world.kube.patch("Secret", world.namespace, "s3-delete", whole)
+    missing_entry = {"stringData": {"SECRET_ACCESS_KEY": "b"}}
+    await world.kube.patch("Secret", world.namespace, "s3-delete", missing_entry)
     schedule = await world.look("BackupSchedule", "hourly")
     assert "frozen" not in schedule["status"]["retention"]
 
@@ -170,7 +172,7 @@ async def test_what_keeps_retention_from_starting_is_shown_until_it_is_mended(wo
     ("spec", "reason"),
     [({"cron": "0 0 31 2/12 *"}, "NeverFires"), ({"cron": "0 2 * * *", "timeZone": "Mars/Base"}, "InvalidSchedule")],
 )
-async def test_a_line_that_never_fires_is_stalled_with_a_sentence(world: World, spec: Object, reason: str) -> None:
+async def test_unusable_schedule_is_stalled_with_a_reason(world: World, spec: Object, reason: str) -> None:
     await world.make("BackupSchedule", "odd", {"cluster": "orders", **spec})
     schedule = await world.look("BackupSchedule", "odd")
     assert condition(schedule, "Stalled") == ("True", reason)
@@ -178,23 +180,23 @@ async def test_a_line_that_never_fires_is_stalled_with_a_sentence(world: World, 
     assert schedule["status"]["observedGeneration"] == 1
 
 
-async def test_a_schedule_of_a_cluster_that_does_not_exist_is_seen(world: World) -> None:
+async def test_schedule_reports_a_missing_cluster(world: World) -> None:
     await world.make("BackupSchedule", "hourly", {"cluster": "orders", "cron": "0 * * * *"})
     schedule = await world.look("BackupSchedule", "hourly")
     assert condition(schedule, "Ready") == ("False", "MissingCluster")
-    assert condition(schedule, "Reconciling") == ("True", "MissingCluster"), "Git may bring the cluster after it"
-    await to(world, schedule["status"]["nextRun"])
+    assert condition(schedule, "Reconciling") == ("True", "MissingCluster"), "GitOps may apply the cluster later"
+    await advance_clock_to(world, schedule["status"]["nextRun"])
     world.env.ahead[0] += 300
     schedule = await world.look("BackupSchedule", "hourly")
     assert condition(schedule, "Stalled") == ("True", "MissingCluster")
     assert await world.kube.list("Backup", world.namespace) == []
-    place = (world.namespace, "orders", "hourly")
-    assert METRICS.schedules[place]["matriarch_backup_schedule_stalled"] == 1
+    metric_labels = (world.namespace, "orders", "hourly")
+    assert METRICS.schedules[metric_labels]["matriarch_backup_schedule_stalled"] == 1
     await world.credentials()
     await world.cluster()
     schedule = await world.look("BackupSchedule", "hourly")
     assert condition(schedule, "Ready") == ("True", "Scheduled")
-    assert METRICS.schedules[place]["matriarch_backup_schedule_stalled"] == 0
+    assert METRICS.schedules[metric_labels]["matriarch_backup_schedule_stalled"] == 0
     assert len(await world.kube.list("Backup", world.namespace)) == 1
 
 

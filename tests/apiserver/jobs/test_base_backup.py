@@ -53,7 +53,7 @@ async def restored(world: World, steps: list[str], *, state: str = "done", in_pl
 
 async def reconcile(world: World) -> tuple[list[Object], tuple[str, str] | None]:
     """Return the automatic Backups, and the condition BackupHealthy."""
-    await world.look_backups("orders")
+    await world.reconcile_backups("orders")
     backups = await world.kube.list("Backup", world.namespace)
     cluster = await world.kube.get("DatabaseCluster", world.namespace, "orders")
     return [b for b in backups if ATTEMPT in b["metadata"].get("annotations", {})], condition(cluster, "BackupHealthy")

@@ -11,7 +11,7 @@ __all__ = ["cluster_world"]
 
 
 async def test_jobs_that_name_a_deleted_claim_are_kept_for_seconds(cluster_world: ClusterWorld) -> None:
-    """Its Pod names the claim for as long as the Job is kept, and the next cluster of this name waits for that."""
+    """A Job's Pod blocks the claim's deletion while the Job exists, which delays a new cluster of the same name."""
     await cluster_world.create(deletionPolicy="Delete")
     await cluster_world.reconcile(2)
     for name, cluster, claim in (

@@ -1,4 +1,4 @@
-"""Drills on a real API server: written down before their Job, one at a time, and what the schedule says of them."""
+"""Drills on a real API server: each is recorded before its Job starts, runs alone, and reports its result."""
 
 from __future__ import annotations
 
@@ -10,28 +10,28 @@ from matriarch.common.reasons import Reason
 from matriarch.controller.metrics.registry import METRICS
 from matriarch.kube.client import Object
 from matriarch.kube.errors import Invalid
-from tests.apiserver.backup_world import S3, SYSTEM, Dying, World, backup_result, condition, events, failure
+from tests.apiserver.backup_world import S3, SYSTEM, ControllerCrash, World, backup_result, condition, events, failure
 from tests.apiserver.backup_world import task as task_of
-from tests.apiserver.jobs.schedules import DRILL, complete, drilled, hourly, passed, to
+from tests.apiserver.jobs.schedules import DRILL, advance_clock_to, complete, hourly, passed, start_drill
 
 HOUR = 3600.0
 
 
 @pytest.mark.core
-async def test_the_newest_backup_is_drilled_by_a_job_that_can_change_nothing(world: World) -> None:
-    _, backup, job = await drilled(world)
+async def test_newest_backup_is_drilled_by_a_read_only_job(world: World) -> None:
+    _, backup, job = await start_drill(world)
     schedule = await world.look("BackupSchedule", "hourly")
     active = schedule["status"]["drill"]["active"]
     assert (active["backup"], active["job"]) == (backup["metadata"]["name"], job["metadata"]["name"])
     assert active["jobSeen"] is True
     assert condition(schedule, "Restorable") == ("Unknown", "Drilling")
     assert condition(schedule, "Ready") == ("True", "Scheduled")
-    told = task_of(job)
-    assert told.drill is not None
-    assert told.server is None
-    assert (told.drill.backup, told.drill.method) == (backup["status"]["backupName"], "logical")
-    assert told.drill.manifest_sha256 == backup["status"]["manifestSha256"]
-    (query,) = told.drill.queries
+    task = task_of(job)
+    assert task.drill is not None
+    assert task.server is None
+    assert (task.drill.backup, task.drill.method) == (backup["status"]["backupName"], "logical")
+    assert task.drill.manifest_sha256 == backup["status"]["manifestSha256"]
+    (query,) = task.drill.queries
     assert (query.name, query.database, query.expect) == ("there", "app", "3")
     pod = job["spec"]["template"]["spec"]
     assert pod["containers"][0]["command"][-1] == "matriarch.drill.job"
@@ -45,15 +45,15 @@ async def test_the_newest_backup_is_drilled_by_a_job_that_can_change_nothing(wor
     assert "active" not in schedule["status"]["drill"]
     assert condition(schedule, "Restorable") == ("True", "DrillPassed")
     assert schedule["status"]["drills"] == [last]
-    figures = METRICS.schedules[world.namespace, "orders", "hourly"]
-    assert figures["matriarch_drill_failed"] == 0
-    assert figures["matriarch_drill_rto_seconds"] == 12.5
+    metrics = METRICS.schedules[world.namespace, "orders", "hourly"]
+    assert metrics["matriarch_drill_failed"] == 0
+    assert metrics["matriarch_drill_rto_seconds"] == 12.5
     assert len(await world.jobs("drill")) == 1
     assert {"DrillStarted", "DrillPassed"} <= events(await world.kube.list("Event", world.namespace))
 
 
-async def test_a_drill_that_fails_turns_the_condition_and_the_next_one_turns_it_back(world: World) -> None:
-    schedule, backup, job = await drilled(world)
+async def test_failed_drill_sets_restorable_to_false_until_a_drill_passes(world: World) -> None:
+    schedule, backup, job = await start_drill(world)
     await world.refuse(job, failure("drill", Reason.OBJECT_CORRUPT, "The object x is damaged."))
     schedule = await world.look("BackupSchedule", "hourly")
     assert condition(schedule, "Restorable") == ("False", "ObjectCorrupt")
@@ -64,7 +64,7 @@ async def test_a_drill_that_fails_turns_the_condition_and_the_next_one_turns_it_
     schedule = await world.look("BackupSchedule", "hourly")
     (again,) = [j for j in await world.jobs("drill") if j["metadata"]["uid"] != job["metadata"]["uid"]]
     assert schedule["status"]["drill"]["handled"] == "again"
-    assert condition(schedule, "Restorable") == ("False", "ObjectCorrupt"), "nothing is known yet that is better"
+    assert condition(schedule, "Restorable") == ("False", "ObjectCorrupt"), "the new drill has no result yet"
     await world.finish(again, passed(backup))
     schedule = await world.look("BackupSchedule", "hourly")
     assert condition(schedule, "Restorable") == ("True", "DrillPassed")
@@ -72,26 +72,26 @@ async def test_a_drill_that_fails_turns_the_condition_and_the_next_one_turns_it_
     assert len(await world.jobs("drill")) == 2, "a request was carried out twice"
 
 
-@pytest.mark.parametrize("dies_before", range(8))
-async def test_a_controller_that_dies_anywhere_makes_one_job_and_one_record(world: World, dies_before: int) -> None:
+@pytest.mark.parametrize("crash_before", range(8))
+async def test_controller_crash_before_any_write_yields_one_job_and_one_result(world: World, crash_before: int) -> None:
     await world.credentials()
     await world.cluster()
     schedule = await hourly(world, drill=DRILL)
-    (made,) = await world.kube.list("Backup", world.namespace)
-    backup = await complete(world, made["metadata"]["name"])
+    (created,) = await world.kube.list("Backup", world.namespace)
+    backup = await complete(world, created["metadata"]["name"])
     await world.look("BackupSchedule", "hourly")
-    await to(world, schedule["status"]["drill"]["nextRun"])
+    await advance_clock_to(world, schedule["status"]["drill"]["nextRun"])
     ahead = world.env.ahead[0]
-    world.kube.dies_before = dies_before
+    world.kube.crash_before = crash_before
     world.kube.changes = 0
     try:
         await world.look("BackupSchedule", "hourly")
         (job,) = await world.jobs("drill")
         await world.finish(job, passed(backup))
         await world.look("BackupSchedule", "hourly")
-    except Dying:
+    except ControllerCrash:
         pass
-    world.kube.dies_before = None
+    world.kube.crash_before = None
     world.forget()
     world.env.ahead[0] = ahead
     schedule = await world.look("BackupSchedule", "hourly")
@@ -103,42 +103,42 @@ async def test_a_controller_that_dies_anywhere_makes_one_job_and_one_record(worl
     assert [d["result"] for d in schedule["status"]["drills"]] == ["Passed"]
 
 
-async def test_what_cannot_be_restored_fails_without_a_job(world: World) -> None:
+async def test_drill_fails_without_a_job_if_backup_or_secret_is_missing(world: World) -> None:
     await world.credentials()
     await world.cluster()
     schedule = await hourly(world, drill=DRILL)
-    await to(world, schedule["status"]["drill"]["nextRun"])
+    await advance_clock_to(world, schedule["status"]["drill"]["nextRun"])
     schedule = await world.look("BackupSchedule", "hourly")
     assert condition(schedule, "Restorable") == ("False", "NoBackup")
-    (made,) = await world.kube.list("Backup", world.namespace)
-    await complete(world, made["metadata"]["name"])
+    (created,) = await world.kube.list("Backup", world.namespace)
+    await complete(world, created["metadata"]["name"])
     await world.kube.delete("Secret", world.namespace, "s3")
-    await to(world, schedule["status"]["drill"]["nextRun"])
+    await advance_clock_to(world, schedule["status"]["drill"]["nextRun"])
     schedule = await world.look("BackupSchedule", "hourly")
     assert condition(schedule, "Restorable") == ("False", "MissingSecret")
     assert "s3" in schedule["status"]["lastDrill"]["message"]
     assert await world.jobs("drill") == []
 
 
-async def test_a_controller_that_was_away_makes_up_for_one_drill_and_says_when_it_cannot(world: World) -> None:
-    schedule, backup, job = await drilled(world)
+async def test_controller_catches_up_one_drill_after_downtime_or_reports_it_overdue(world: World) -> None:
+    schedule, backup, job = await start_drill(world)
     await world.finish(job, passed(backup))
     await world.look("BackupSchedule", "hourly")
     world.env.ahead[0] += 9 * HOUR + 600
     schedule = await world.look("BackupSchedule", "hourly")
-    assert len(await world.jobs("drill")) == 2, "it was away for nine drills"
+    assert len(await world.jobs("drill")) == 2, "only one of the nine missed drills should run"
     (again,) = [j for j in await world.jobs("drill") if j["metadata"]["uid"] != job["metadata"]["uid"]]
     await world.finish(again, passed(backup))
     schedule = await world.look("BackupSchedule", "hourly")
-    await to(world, schedule["status"]["drill"]["nextRun"])
+    await advance_clock_to(world, schedule["status"]["drill"]["nextRun"])
     world.env.ahead[0] += 2400
     schedule = await world.look("BackupSchedule", "hourly")
-    assert len(await world.jobs("drill")) == 2, "nearer to the next one than to the missed one"
+    assert len(await world.jobs("drill")) == 2, "the next drill is closer than the missed one"
     assert condition(schedule, "Restorable") == ("Unknown", "DrillOverdue")
     assert METRICS.schedules[world.namespace, "orders", "hourly"]["matriarch_drill_overdue"] == 1
 
 
-async def test_files_are_drilled_with_the_archive_that_lies_beside_them(world: World) -> None:
+async def test_physical_backup_is_drilled_with_the_wal_archive_in_its_store(world: World) -> None:
     await world.credentials()
     await world.cluster(backup={"stores": [S3], "walArchive": {"store": "offsite"}},
                         objectives={"rpo": "user-data", "rto": "10s"})  # fmt: skip
@@ -161,16 +161,16 @@ async def test_files_are_drilled_with_the_archive_that_lies_beside_them(world: W
     name = "backup-2026-03-01T02:00:00.000Z-abcdefghij"
     done = backup_result(name).backup
     assert done is not None
-    of_backup = {
+    backup_status = {
         "phase": "Complete", "id": done.id, "backupName": name, "store": S3,
         "folder": f"{world.namespace}/orders-{SYSTEM}",
         "startedAt": f"{world.env.now() - timedelta(hours=2):%Y-%m-%dT%H:%M:%SZ}",
         "finishedAt": f"{world.env.now():%Y-%m-%dT%H:%M:%SZ}", "manifestSha256": done.manifest_sha256,
         "sizeBytes": 1 << 30, "observedGeneration": 1,
     }  # fmt: skip
-    obj = {"kind": "Backup", "metadata": {"name": "files-1", "namespace": world.namespace}, "status": of_backup}
+    obj = {"kind": "Backup", "metadata": {"name": "files-1", "namespace": world.namespace}, "status": backup_status}
     await world.kube.apply_status(obj, manager="matriarch-controller")
-    await world.look_backups("orders")
+    await world.reconcile_backups("orders")
     cluster = await world.kube.get("DatabaseCluster", world.namespace, "orders")
     assert cluster is not None
     assert condition(cluster, "ObjectivesMet") == ("Unknown", "NotDrilled")
@@ -178,16 +178,16 @@ async def test_files_are_drilled_with_the_archive_that_lies_beside_them(world: W
     await world.kube.patch("BackupSchedule", world.namespace, "files", annotation)
     schedule = await world.look("BackupSchedule", "files")
     (job,) = await world.jobs("drill")
-    told = task_of(job).drill
-    assert told is not None
-    assert (told.method, told.archive, told.archived_to) == ("physical", True, "0/5000000")
+    task = task_of(job).drill
+    assert task is not None
+    assert (task.method, task.archive, task.archived_to) == ("physical", True, "0/5000000")
     (volume,) = [v for v in job["spec"]["template"]["spec"]["volumes"] if v["name"] == "drill"]
     assert int(volume["emptyDir"]["sizeLimit"]) == 4 << 30
-    await world.finish(job, passed({"status": of_backup}, age=9000.0))  # idle for long, and nothing waits
+    await world.finish(job, passed({"status": backup_status}, age=9000.0))  # long idle, with no WAL pending
     schedule = await world.look("BackupSchedule", "files")
     assert schedule["status"]["lastDrill"]["rpoSeconds"] == 60.0
     assert "nextRun" not in schedule["status"]["drill"]
-    await world.look_backups("orders")
+    await world.reconcile_backups("orders")
     cluster = await world.kube.get("DatabaseCluster", world.namespace, "orders")
     assert cluster is not None
     assert condition(cluster, "ObjectivesMet") == ("False", "RtoMissed")
@@ -196,7 +196,7 @@ async def test_files_are_drilled_with_the_archive_that_lies_beside_them(world: W
 
 
 @pytest.mark.parametrize(
-    ("drill", "says"),
+    ("drill", "message"),
     [
         ({"cron": "0 2 * *"}, "five fields"),
         ({"cron": "0 2 30 2 *"}, "never fires"),
@@ -207,8 +207,8 @@ async def test_files_are_drilled_with_the_archive_that_lies_beside_them(world: W
         ({}, "cron"),
     ],
 )
-async def test_bad_input_is_refused_at_once(world: World, drill: Object, says: str) -> None:
-    with pytest.raises(Invalid, match=says):
+async def test_bad_input_is_refused_at_once(world: World, drill: Object, message: str) -> None:
+    with pytest.raises(Invalid, match=message):
         await world.make("BackupSchedule", "s", {"cluster": "orders", "cron": "0 1 * * *", "drill": drill})
 
 

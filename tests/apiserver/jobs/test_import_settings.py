@@ -1,4 +1,4 @@
-"""`matriarch import-settings` on a real API server: a cluster that runs gets its backups, and keeps the rest."""
+"""`matriarch import-settings` on a real API server: it configures a cluster's backups, and keeps its other settings."""
 
 from __future__ import annotations
 
@@ -66,7 +66,7 @@ async def test_printed_manifests_are_accepted(cluster_world: ClusterWorld, kubec
     assert (await cluster_world.resource())["spec"] == spec
 
 
-async def test_files_imported_one_by_one_keep_each_other(
+async def test_importing_a_second_file_keeps_the_settings_of_the_first(
     cluster_world: ClusterWorld, api_server: object, tmp_path: Path
 ) -> None:
     await cluster_world.create(instances=3)

@@ -1,4 +1,4 @@
-"""What a backup's Job gets to write and to encrypt with, on a real API server: the key, credentials, and volumes."""
+"""What a backup Job mounts, on a real API server: the encryption key, store credentials and volumes."""
 
 from __future__ import annotations
 
@@ -8,17 +8,17 @@ import pytest
 
 from matriarch.kube.client import Object
 from matriarch.kube.errors import Conflict
-from tests.apiserver.backup_world import KEY_TEXT, S3, SYSTEM, World, backup_result, begun, condition
+from tests.apiserver.backup_world import KEY_TEXT, S3, SYSTEM, World, backup_result, condition, start_backup
 from tests.apiserver.backup_world import task as task_of
 
 
-async def test_the_key_is_made_once_and_a_lost_one_is_not_replaced(world: World) -> None:
+async def test_key_is_generated_once_and_not_replaced_when_lost(world: World) -> None:
     await world.credentials()
     await world.cluster()
-    _, job = await begun(world)
+    _, job = await start_backup(world)
     secret = await world.kube.get("Secret", world.namespace, "orders-backup-key")
     assert secret is not None
-    assert not secret["metadata"].get("ownerReferences"), "the key goes with the cluster"
+    assert not secret["metadata"].get("ownerReferences"), "the key would be deleted with the cluster"
     backup = await world.kube.get("Backup", world.namespace, "by-hand")
     assert backup is not None
     await world.finish(job, backup_result(backup["status"]["backupName"]))
@@ -41,10 +41,10 @@ async def test_the_key_is_made_once_and_a_lost_one_is_not_replaced(world: World)
     assert condition(cluster, "BackupKeySaved") == ("True", "Saved")
 
 
-async def test_plaintext_is_possible_with_the_word_and_shown(world: World) -> None:
+async def test_explicitly_accepted_plaintext_backups_run_and_are_reported(world: World) -> None:
     await world.credentials()
     await world.cluster(stores=[], backup={"stores": [S3], "encryption": {"disabled": "i-accept-plaintext-backups"}})
-    backup, job = await begun(world)
+    backup, job = await start_backup(world)
     assert backup["status"]["backupName"].endswith(".sql.gz")
     assert task_of(job).keys == ()
     cluster = await world.kube.get("DatabaseCluster", world.namespace, "orders")
@@ -53,14 +53,14 @@ async def test_plaintext_is_possible_with_the_word_and_shown(world: World) -> No
     assert await world.kube.get("Secret", world.namespace, "orders-backup-key") is None
 
 
-@pytest.mark.parametrize("can", [True, False])
-async def test_the_volume_of_a_local_store_grows_with_the_spec(world: World, can: bool) -> None:
-    name = f"grows-{can}".lower()
+@pytest.mark.parametrize("expandable", [True, False])
+async def test_the_volume_of_a_local_store_grows_with_the_spec(world: World, expandable: bool) -> None:
+    name = f"grows-{expandable}".lower()
     with suppress(Conflict):
         await world.kube.create(
             {
                 "apiVersion": "storage.k8s.io/v1", "kind": "StorageClass", "metadata": {"name": name},
-                "provisioner": "matriarch.dev/none", "allowVolumeExpansion": can,
+                "provisioner": "matriarch.dev/none", "allowVolumeExpansion": expandable,
             }
         )  # fmt: skip
 
@@ -73,51 +73,51 @@ async def test_the_volume_of_a_local_store_grows_with_the_spec(world: World, can
         return str(claim["spec"]["resources"]["requests"]["storage"])
 
     await world.cluster(stores=stores("1Gi"))
-    await begun(world)
+    await start_backup(world)
     bound = {"phase": "Bound", "capacity": {"storage": "1Gi"}}
     claim = ("PersistentVolumeClaim", world.namespace, "orders-store-disk")
     await world.kube.patch(*claim, {"status": bound}, subresource="status")
-    for size, wanted in (("3Gi", "3Gi" if can else "1Gi"), ("2Gi", "3Gi" if can else "1Gi")):
+    for size, expected in (("3Gi", "3Gi" if expandable else "1Gi"), ("2Gi", "3Gi" if expandable else "1Gi")):
         spec = {"backup": {"stores": stores(size)}}
         await world.kube.patch("DatabaseCluster", world.namespace, "orders", {"spec": spec})
         await world.look("Backup", "by-hand")
-        assert await requested() == wanted
-    told = [e["reason"] for e in await world.kube.list("Event", world.namespace)]
-    assert ("StoreNotGrown" in told) is not can
+        assert await requested() == expected
+    event_reasons = [e["reason"] for e in await world.kube.list("Event", world.namespace)]
+    assert ("StoreNotGrown" in event_reasons) is not expandable
 
 
 async def test_a_local_store_gets_a_claim_that_outlives_the_cluster(world: World) -> None:
     await world.cluster(stores=[{"name": "disk", "local": {"size": "1Gi"}}])
-    _, job = await begun(world)
+    _, job = await start_backup(world)
     claim = await world.kube.get("PersistentVolumeClaim", world.namespace, "orders-store-disk")
     assert claim is not None
     assert not claim["metadata"].get("ownerReferences")
     assert "matriarch.dev/cluster" not in claim["metadata"]["labels"], "it would be erased with the cluster"
     volumes = job["spec"]["template"]["spec"]["volumes"]
     assert {"name": "backups", "persistentVolumeClaim": {"claimName": "orders-store-disk"}} in volumes
-    told = task_of(job)
-    assert told.store.local is not None
-    assert told.store.local.path in {
+    task = task_of(job)
+    assert task.store.local is not None
+    assert task.store.local.path in {
         m["mountPath"] for m in job["spec"]["template"]["spec"]["containers"][0]["volumeMounts"]
     }
 
 
-async def test_a_bucket_at_google_with_a_key_and_with_the_pods_own_identity(world: World) -> None:
-    """The archive goes there too, which instances without a key mount nothing for."""
+async def test_google_bucket_with_a_key_and_with_workload_identity(world: World) -> None:
+    """The WAL archive uses the store without a key, for which instances mount no credentials."""
     await world.make("Secret", "mine", stringData={"key": KEY_TEXT})
     bucket = {"bucket": "acme-backups", "prefix": "here", "projectId": "acme"}
     keyed = {"name": "keyed", "gcs": {**bucket, "credentials": {"secretName": "gcs", "key": "account.json"}}}
     backup = {"stores": [keyed, {"name": "own", "gcs": bucket}], "encryption": {"keySecret": {"name": "mine"}}}
     await world.cluster(stores=[], backup={**backup, "walArchive": {"store": "own"}})
     await world.make("Backup", "first", {"cluster": "orders"})
-    waits = await world.look("Backup", "first")
-    assert condition(waits, "Ready") == ("False", "MissingSecret")
+    waiting = await world.look("Backup", "first")
+    assert condition(waiting, "Ready") == ("False", "MissingSecret")
     await world.make("Secret", "gcs", stringData={"account.json": "{}"})
     await world.look("Backup", "first")
     (job,) = await world.jobs("backup")
-    told = task_of(job).store.gcs
-    assert told is not None
-    assert (told.bucket, told.prefix, told.project, told.endpoint) == (
+    store = task_of(job).store.gcs
+    assert store is not None
+    assert (store.bucket, store.prefix, store.project, store.endpoint) == (
         "acme-backups", f"here/{world.namespace}/orders-{SYSTEM}", "acme", None,
     )  # fmt: skip
     volumes = {v["name"]: v for v in job["spec"]["template"]["spec"]["volumes"]}
@@ -125,10 +125,10 @@ async def test_a_bucket_at_google_with_a_key_and_with_the_pods_own_identity(worl
     assert source["secret"] == {"name": "gcs", "items": [{"key": "account.json", "path": "key.json"}]}
     await world.finish(job, backup_result((await world.look("Backup", "first"))["status"]["backupName"]))
 
-    _, job = await begun(world, "second", store="own")
+    _, job = await start_backup(world, "second", store="own")
     pod = job["spec"]["template"]["spec"]
     assert "store" not in {v["name"] for v in pod["volumes"]}
-    assert task_of(job).store.gcs == told
+    assert task_of(job).store.gcs == store
     assert pod["serviceAccountName"] == "orders-backup"
 
 
@@ -139,7 +139,7 @@ async def test_an_azure_container_with_a_secret_and_with_workload_identity(world
     keyed = {"name": "keyed", "azure": {**container, "credentials": {"secretName": "azure", "key": "sas"}}}
     stores = [keyed, {"name": "identity", "azure": container}]
     await world.cluster(stores=[], backup={"stores": stores, "encryption": {"keySecret": {"name": "mine"}}})
-    backup, job = await begun(world, "first")
+    backup, job = await start_backup(world, "first")
     spec = task_of(job).store.azure
     assert spec is not None
     assert (spec.account, spec.container, spec.prefix) == ("acme", "backups", f"{world.namespace}/orders-{SYSTEM}")
@@ -149,13 +149,13 @@ async def test_an_azure_container_with_a_secret_and_with_workload_identity(world
     assert "azure.workload.identity/use" not in pod["metadata"]["labels"]
     await world.finish(job, backup_result(backup["status"]["backupName"]))
 
-    _, job = await begun(world, "second", store="identity")
+    _, job = await start_backup(world, "second", store="identity")
     pod = job["spec"]["template"]
     assert "store" not in {v["name"] for v in pod["spec"]["volumes"]}
     assert pod["metadata"]["labels"]["azure.workload.identity/use"] == "true"
 
 
-async def test_keys_of_the_user_s_own_choosing(world: World) -> None:
+async def test_custom_secret_keys_are_mounted(world: World) -> None:
     await world.make("Secret", "mine", stringData={"backup.key": KEY_TEXT})
     await world.make("Secret", "creds", stringData={"user": "a", "pass": "b"})
     await world.make("Secret", "ca", stringData={"root.pem": "x"})
@@ -169,7 +169,7 @@ async def test_keys_of_the_user_s_own_choosing(world: World) -> None:
     }
     encryption = {"keySecret": {"name": "mine", "key": "backup.key"}}
     await world.cluster(stores=[], backup={"stores": [store], "encryption": encryption})
-    _, job = await begun(world, target="primary")
+    _, job = await start_backup(world, target="primary")
     volumes = {v["name"]: v for v in job["spec"]["template"]["spec"]["volumes"]}
     items = {
         (source["secret"]["name"], item["key"], item["path"])
@@ -183,6 +183,6 @@ async def test_keys_of_the_user_s_own_choosing(world: World) -> None:
         ("ca", "root.pem", "ca.crt"),
         ("mine", "backup.key", "backup-key"),
     }
-    told = task_of(job)
-    assert told.server is not None
-    assert told.server.hosts == (f"orders-rw.{world.namespace}.svc",)
+    task = task_of(job)
+    assert task.server is not None
+    assert task.server.hosts == (f"orders-rw.{world.namespace}.svc",)

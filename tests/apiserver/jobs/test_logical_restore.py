@@ -11,13 +11,13 @@ import pytest
 from matriarch.common.reasons import Reason
 from matriarch.jobs.result import DatabaseResult
 from matriarch.kube.client import Object
-from tests.apiserver.backup_world import KEY_TEXT, S3, SYSTEM, Dying, World, backup_result, condition, failure
+from tests.apiserver.backup_world import KEY_TEXT, S3, SYSTEM, ControllerCrash, World, backup_result, condition, failure
 from tests.apiserver.backup_world import task as task_of
 from tests.apiserver.jobs.restores import FILE, restored, source, states, verified
 
 
 @pytest.mark.core
-async def test_into_a_new_cluster_step_by_step(world: World) -> None:
+async def test_restore_into_a_new_cluster_step_by_step(world: World) -> None:
     await source(world)
     overrides = {"instances": 1, "parameters": {"work_mem": "8MB"}}
     target = {"cluster": "again", "overrides": overrides, "postgresTablesInto": "reports"}
@@ -26,11 +26,11 @@ async def test_into_a_new_cluster_step_by_step(world: World) -> None:
     assert states(restore) == {
         "check": "done", "verify": "running", "create-cluster": "pending", "wait-ready": "pending", "restore": "pending"
     }  # fmt: skip
-    assert await world.kube.get("DatabaseCluster", world.namespace, "again") is None, "made before the check"
+    assert await world.kube.get("DatabaseCluster", world.namespace, "again") is None, "created before verification"
     await verified(world, "back")
-    made = await world.kube.get("DatabaseCluster", world.namespace, "again")
-    assert made is not None
-    assert made["spec"] == {
+    created = await world.kube.get("DatabaseCluster", world.namespace, "again")
+    assert created is not None
+    assert created["spec"] == {
         "version": "17",
         "instances": 1,
         "storage": {"size": "1Gi"},
@@ -45,16 +45,16 @@ async def test_into_a_new_cluster_step_by_step(world: World) -> None:
     (job,) = await world.jobs("restore")
     assert job["spec"]["suspend"] is False
     assert "ttlSecondsAfterFinished" not in job["spec"]
-    told = task_of(job)
-    assert told.restore is not None
-    assert (told.restore.mode, told.restore.renamed) == ("new", {"postgres": "reports"})
-    assert told.restore.restore_id == restore["metadata"]["uid"]
-    assert told.restore.manifest_sha256 == restore["status"]["checked"]["manifestSha256"]
-    assert told.cluster.name == "orders"
-    assert told.server is not None
-    assert (told.server.hosts, told.server.user) == ((f"again-rw.{world.namespace}.svc",), "postgres")
+    task = task_of(job)
+    assert task.restore is not None
+    assert (task.restore.mode, task.restore.renamed) == ("new", {"postgres": "reports"})
+    assert task.restore.restore_id == restore["metadata"]["uid"]
+    assert task.restore.manifest_sha256 == restore["status"]["checked"]["manifestSha256"]
+    assert task.cluster.name == "orders"
+    assert task.server is not None
+    assert (task.server.hosts, task.server.user) == ((f"again-rw.{world.namespace}.svc",), "postgres")
     assert await world.kube.get("Secret", world.namespace, "again-restore-tls") is not None
-    await world.look_backups("again")
+    await world.reconcile_backups("again")
     target = await world.kube.get("DatabaseCluster", world.namespace, "again")
     assert target is not None
     assert condition(target, "Restoring") == ("True", "RestoreInProgress")
@@ -62,12 +62,12 @@ async def test_into_a_new_cluster_step_by_step(world: World) -> None:
     done = await world.look("Restore", "back")
     assert condition(done, "Complete") == ("True", "Complete")
     assert done["status"]["verification"] == {"tables": 8, "rows": 214_000, "differing": [], "amcheck": "ok"}
-    asked = datetime.fromisoformat(done["metadata"]["creationTimestamp"])
-    assert done["status"]["rpoSeconds"] == (asked - datetime(2026, 3, 1, 2, tzinfo=UTC)).total_seconds()
+    requested_at = datetime.fromisoformat(done["metadata"]["creationTimestamp"])
+    assert done["status"]["rpoSeconds"] == (requested_at - datetime(2026, 3, 1, 2, tzinfo=UTC)).total_seconds()
     assert 0 <= done["status"]["rtoSeconds"] < 240
     assert set(states(done).values()) == {"done"}
     assert all(step["startedAt"] <= step["finishedAt"] for step in done["status"]["steps"])
-    assert await world.kube.get("Secret", world.namespace, "again-restore-tls") is None, "the superuser's key is left"
+    assert await world.kube.get("Secret", world.namespace, "again-restore-tls") is None, "the superuser's key remains"
     target = await world.kube.get("DatabaseCluster", world.namespace, "again")
     assert target is not None
     assert condition(target, "Restoring") is None
@@ -75,22 +75,22 @@ async def test_into_a_new_cluster_step_by_step(world: World) -> None:
     assert len(await world.jobs("restore")) == 1
 
 
-async def test_from_a_store_alone_when_the_cluster_is_gone(world: World) -> None:
+async def test_restore_from_a_store_without_the_source_cluster(world: World) -> None:
     await world.credentials()
     await world.make("Secret", "old-key", stringData={"key": KEY_TEXT})
     store = {"s3": S3["s3"], "cluster": f"prod/orders-{SYSTEM}", "keySecret": {"name": "old-key"}}
     await world.make("Restore", "back", {"source": {"store": store}, "target": {"cluster": "again"}})
     restore = await world.look("Restore", "back")
     (job,) = await world.jobs("verify")
-    told = task_of(job)
-    assert told.store.s3 is not None
-    assert told.store.s3.prefix == f"here/prod/orders-{SYSTEM}"
-    assert (told.cluster.namespace, told.cluster.name, told.cluster.system_identifier) == ("prod", "orders", SYSTEM)
+    task = task_of(job)
+    assert task.store.s3 is not None
+    assert task.store.s3.prefix == f"here/prod/orders-{SYSTEM}"
+    assert (task.cluster.namespace, task.cluster.name, task.cluster.system_identifier) == ("prod", "orders", SYSTEM)
     restore = await verified(world, "back")
     assert restore["status"]["backupName"] == FILE
-    made = await world.kube.get("DatabaseCluster", world.namespace, "again")
-    assert made is not None
-    assert made["spec"] == {
+    created = await world.kube.get("DatabaseCluster", world.namespace, "again")
+    assert created is not None
+    assert created["spec"] == {
         "version": "17",
         "instances": 1,
         "storage": {"size": "2Gi"},
@@ -98,10 +98,10 @@ async def test_from_a_store_alone_when_the_cluster_is_gone(world: World) -> None
     }
 
 
-async def test_the_check_has_image_and_memory_as_the_new_cluster_will(world: World) -> None:
-    """Its Pod would wait for ever in a namespace whose registry asks who pulls."""
+async def test_verify_job_uses_the_image_and_memory_of_the_new_cluster(world: World) -> None:
+    """Without the pull secrets, its Pod would wait forever for an image from a private registry."""
 
-    def given(job: Object) -> tuple[str, list[Object], str]:
+    def pod_settings(job: Object) -> tuple[str, list[Object], str]:
         pod = job["spec"]["template"]["spec"]
         (container,) = pod["containers"]
         return container["image"], pod["imagePullSecrets"], container["resources"]["limits"]["memory"]
@@ -118,7 +118,7 @@ async def test_the_check_has_image_and_memory_as_the_new_cluster_will(world: Wor
     await world.make("Restore", "back", {"source": {"backup": {"name": "good"}}, "target": {"cluster": "again"}})
     await world.look("Restore", "back")
     (job,) = await world.jobs("verify")
-    assert given(job) == ("registry.here/postgres:17", [{"name": "registry"}], "2Gi")
+    assert pod_settings(job) == ("registry.here/postgres:17", [{"name": "registry"}], "2Gi")
 
     await world.make("Secret", "old-key", stringData={"key": KEY_TEXT})
     store = {"s3": S3["s3"], "cluster": f"prod/orders-{SYSTEM}", "keySecret": {"name": "old-key"}}
@@ -127,11 +127,11 @@ async def test_the_check_has_image_and_memory_as_the_new_cluster_will(world: Wor
     await world.make("Restore", "lost", {"source": {"store": store}, "target": target})
     await world.look("Restore", "lost")
     jobs = [j for j in await world.jobs("verify") if j["metadata"]["name"] != job["metadata"]["name"]]
-    assert [given(j) for j in jobs] == [("there/postgres:17", [{"name": "new"}], "3Gi")]
+    assert [pod_settings(j) for j in jobs] == [("there/postgres:17", [{"name": "new"}], "3Gi")]
 
 
 async def test_a_store_without_keys_needs_no_secret(world: World) -> None:
-    """The Pods have a role of the cloud: of the backup's Job as of the Restore's."""
+    """The Pods of both the backup Job and the restore Job authenticate with a cloud IAM role."""
     bucket = {key: value for key, value in S3["s3"].items() if key != "credentials"}
     role = {"eks.amazonaws.com/role-arn": "arn:aws:iam::1:role/backups"}
     await world.cluster(stores=[{"name": "offsite", "s3": bucket}], serviceAccountAnnotations=role)
@@ -146,13 +146,13 @@ async def test_a_store_without_keys_needs_no_secret(world: World) -> None:
     await world.look("Backup", "good")
     await world.make("Restore", "back", {"source": {"backup": {"name": "good"}}, "target": {"cluster": "again"}})
     await verified(world, "back")
-    made = await world.kube.get("DatabaseCluster", world.namespace, "again")
-    assert made is not None
-    assert made["spec"]["serviceAccountAnnotations"] == role
+    created = await world.kube.get("DatabaseCluster", world.namespace, "again")
+    assert created is not None
+    assert created["spec"]["serviceAccountAnnotations"] == role
 
 
-async def test_a_database_that_no_cluster_can_name(world: World) -> None:
-    """PostgreSQL takes any name; the new cluster is made all the same, and the check's step says what it lacks."""
+async def test_database_name_that_the_spec_forbids_is_omitted_and_reported(world: World) -> None:
+    """PostgreSQL accepts any name. The cluster is still created, and the verify step reports the omission."""
     await world.credentials()
     store = {"s3": S3["s3"], "cluster": f"prod/orders-{SYSTEM}", "keySecret": {"name": "old-key"}}
     await world.make("Secret", "old-key", stringData={"key": KEY_TEXT})
@@ -164,15 +164,15 @@ async def test_a_database_that_no_cluster_can_name(world: World) -> None:
     databases = (DatabaseResult(name="orders 2024", owner="keeper", size=300_000_000),)
     await world.finish(job, replace(checked, backup=replace(checked.backup, databases=databases)))
     restore = await world.look("Restore", "back")
-    said = next(s["message"] for s in restore["status"]["steps"] if s["name"] == "verify")
-    assert "does not allow the database 'orders 2024'" in said
-    made = await world.kube.get("DatabaseCluster", world.namespace, "again")
-    assert made is not None
-    assert made["spec"]["bootstrap"] == {"owner": "keeper"}
+    message = next(s["message"] for s in restore["status"]["steps"] if s["name"] == "verify")
+    assert "does not allow the database 'orders 2024'" in message
+    created = await world.kube.get("DatabaseCluster", world.namespace, "again")
+    assert created is not None
+    assert created["spec"]["bootstrap"] == {"owner": "keeper"}
 
 
 @pytest.mark.parametrize(
-    ("case", "reason", "says"),
+    ("case", "reason", "message"),
     [
         ("target exists", "TargetExists", "already exists"),
         ("volumes left", "TargetHasData", "PersistentVolumeClaim again-1 remains"),
@@ -180,7 +180,7 @@ async def test_a_database_that_no_cluster_can_name(world: World) -> None:
         ("no store for safety", "NoStore", "only after a safety backup"),
     ],
 )
-async def test_what_is_refused_changes_nothing(world: World, case: str, reason: str, says: str) -> None:
+async def test_rejected_restore_changes_nothing(world: World, case: str, reason: str, message: str) -> None:
     await source(world)
     target = "again"
     in_place = {}
@@ -208,13 +208,13 @@ async def test_what_is_refused_changes_nothing(world: World, case: str, reason: 
     restore = await world.look("Restore", "back")
     assert restore["status"]["phase"] == "Failed"
     assert restore["status"]["error"]["reason"] == reason
-    assert says in restore["status"]["error"]["message"]
+    assert message in restore["status"]["error"]["message"]
     assert condition(restore, "Failed") == condition(restore, "Stalled") == ("True", reason)
     assert len(await world.jobs()) == before
     assert await world.kube.get("DatabaseCluster", world.namespace, "again") is None
 
 
-async def test_a_wrong_key_is_found_before_anything_is_made(world: World) -> None:
+async def test_wrong_key_is_detected_before_the_cluster_is_created(world: World) -> None:
     await source(world)
     await world.make("Restore", "back", {"source": {"backup": {"name": "good"}}, "target": {"cluster": "again"}})
     await world.look("Restore", "back")
@@ -226,7 +226,7 @@ async def test_a_wrong_key_is_found_before_anything_is_made(world: World) -> Non
     assert await world.kube.get("DatabaseCluster", world.namespace, "again") is None
 
 
-async def test_two_restores_into_one_name_the_first_one_wins(world: World) -> None:
+async def test_first_of_two_restores_into_the_same_cluster_wins(world: World) -> None:
     await source(world)
     spec = {"source": {"backup": {"name": "good"}}, "target": {"cluster": "again"}}
     await world.make("Restore", "a", spec)
@@ -237,7 +237,7 @@ async def test_two_restores_into_one_name_the_first_one_wins(world: World) -> No
     assert (await world.look("Restore", "a"))["status"]["phase"] == "Running"
 
 
-async def test_a_mistyped_source_gives_way_to_its_correction(world: World) -> None:
+async def test_restore_with_a_mistyped_source_yields_to_a_corrected_one(world: World) -> None:
     await source(world)
     target = {"target": {"cluster": "again"}}
     await world.make("Restore", "a", {"source": {"backup": {"name": "godo"}}, **target})
@@ -264,37 +264,38 @@ async def test_a_restore_job_that_vanished_is_never_repeated(world: World) -> No
     assert await world.jobs("restore") == []
 
 
-@pytest.mark.parametrize("dies_before", range(24))
-async def test_a_controller_that_dies_before_any_of_its_writes_restores_once(world: World, dies_before: int) -> None:
-    """Every write of the way is the last one of some controller; the Jobs that ran are counted by what was let go."""
+@pytest.mark.parametrize("crash_before", range(24))
+async def test_controller_crash_before_any_write_restores_once(world: World, crash_before: int) -> None:
+    """Each case crashes the controller at a different write. A Job counts as started once it is unsuspended."""
     await source(world)
     await world.make("Restore", "back", {"source": {"backup": {"name": "good"}}, "target": {"cluster": "again"}})
     world.kube.changes = 0
-    world.kube.dies_before = dies_before
-    let_go: set[str] = set()
+    world.kube.crash_before = crash_before
+    started_jobs: set[str] = set()
     for _ in range(16):
-        with suppress(Dying):
+        with suppress(ControllerCrash):
             await world.look("Restore", "back")
-        if world.kube.dies_before is not None and world.kube.changes >= world.kube.dies_before:
-            world.kube.dies_before = None
+        if world.kube.crash_before is not None and world.kube.changes >= world.kube.crash_before:
+            world.kube.crash_before = None
             world.forget()
-        spared, world.kube.dies_before = world.kube.dies_before, None  # the others of this world do not die with it
+        # The test's own writes must not crash.
+        saved_crash_point, world.kube.crash_before = world.kube.crash_before, None
         for purpose in ("verify", "restore"):
             for job in await world.jobs(purpose):
                 if not job["spec"]["suspend"] and not job.get("status", {}).get("conditions"):
                     if purpose == "restore":
-                        let_go.add(job["metadata"]["uid"])
-                    name = task_of(job)
-                    told = name.verify.backup if name.verify else name.restore.backup if name.restore else ""
-                    ended = backup_result(told, task="verify") if purpose == "verify" else restored(told)
-                    await world.finish(job, ended)
+                        started_jobs.add(job["metadata"]["uid"])
+                    task = task_of(job)
+                    backup_name = task.verify.backup if task.verify else task.restore.backup if task.restore else ""
+                    result = backup_result(backup_name, task="verify") if purpose == "verify" else restored(backup_name)
+                    await world.finish(job, result)
         if await world.kube.get("DatabaseCluster", world.namespace, "again") is not None:
             await world.serve("again")
             if await world.kube.get("Secret", world.namespace, "again-ca") is None:
                 await world.serve_authority("again")
-        world.kube.dies_before = spared
+        world.kube.crash_before = saved_crash_point
     restore = await world.kube.get("Restore", world.namespace, "back")
     assert restore is not None
     assert restore["status"]["phase"] == "Complete"
-    assert len(let_go) == 1
+    assert len(started_jobs) == 1
     assert await world.kube.get("Secret", world.namespace, "again-restore-tls") is None

@@ -1,5 +1,7 @@
-"""Restores of logical backups in place, on a real API server: the application is stopped, clients are refused, and both
-come back however it ends."""
+"""In-place restores of logical backups, on a real API server.
+
+The application is stopped and client connections are refused. Both are reverted however the Restore ends.
+"""
 
 from __future__ import annotations
 
@@ -32,7 +34,7 @@ SECURE: Object = {
     "seccompProfile": {"type": "RuntimeDefault"},
 }
 POD: Object = {"containers": [{"name": "c", "image": "i", "securityContext": SECURE}]}
-BEGINS = ["check", "verify", "stop-application"]
+FIRST_STEPS = ["check", "verify", "stop-application"]
 
 
 async def workload(world: World, kind: str, name: str, replicas: int, **labels: str) -> None:
@@ -50,7 +52,7 @@ async def workload(world: World, kind: str, name: str, replicas: int, **labels: 
 
 
 async def settle(world: World, kind: str, name: str) -> None:
-    """As Kubernetes' own controllers do: as many Pods as are wanted."""
+    """Act as the workload's controller: report the desired number of replicas."""
     found = await world.kube.get(kind, world.namespace, name)
     assert found is not None
     status = {"observedGeneration": found["metadata"]["generation"], "replicas": found["spec"]["replicas"]}
@@ -63,9 +65,9 @@ async def replicas(world: World) -> dict[str, int]:
         for obj in await world.kube.list(kind, world.namespace):
             if names.CLUSTER_LABEL not in (obj["metadata"].get("labels") or {}):
                 found[obj["metadata"]["name"]] = obj["spec"]["replicas"]
-                marked = application.STOPPED_BY in (obj["metadata"].get("labels") or {})
-                noted = application.REPLICAS in (obj["metadata"].get("annotations") or {})
-                assert marked == noted
+                labelled = application.STOPPED_BY in (obj["metadata"].get("labels") or {})
+                annotated = application.REPLICAS in (obj["metadata"].get("annotations") or {})
+                assert labelled == annotated
     return found
 
 
@@ -75,8 +77,8 @@ async def closed_by(world: World) -> str:
     return str(json.loads(found["data"][KEY]).get("closed_by") or "")
 
 
-async def world_of(world: World) -> Orders:
-    """A cluster that serves, a logical Backup, an application of two workloads and somebody else's."""
+async def set_up_application(world: World) -> Orders:
+    """Create an available cluster, a logical Backup, the application's workloads and an unrelated workload."""
     orders = await orders_of(world)
     await world.make("Backup", "good", {"cluster": "orders"})
     backup = await world.look("Backup", "good")
@@ -90,7 +92,7 @@ async def world_of(world: World) -> Orders:
     return orders
 
 
-async def asked(world: World, *, source: Object | None = None, **in_place: Any) -> Object:
+async def request_restore(world: World, *, source: Object | None = None, **in_place: Any) -> Object:
     spec = {
         "source": source or {"backup": {"name": "good"}},
         "target": {"cluster": "orders"},
@@ -100,8 +102,8 @@ async def asked(world: World, *, source: Object | None = None, **in_place: Any) 
     return await world.look("Restore", "back")
 
 
-async def closed(world: World, orders: Orders) -> Object:
-    """The application is stopped, and clients are refused."""
+async def advance_to_closed_gate(world: World, orders: Orders) -> Object:
+    """Advance the Restore until the application is stopped and clients are refused."""
     await verified(world, "back")
     await settle(world, "Deployment", "web")
     await settle(world, "StatefulSet", "queue")
@@ -111,19 +113,19 @@ async def closed(world: World, orders: Orders) -> Object:
 
 
 @pytest.mark.core
-async def test_step_by_step(world: World) -> None:
-    orders = await world_of(world)
-    await asked(world)
+async def test_in_place_restore_step_by_step(world: World) -> None:
+    orders = await set_up_application(world)
+    await request_restore(world)
     assert await replicas(world) == {"web": 3, "queue": 2, "idle": 0, "other": 5}
     restore = await verified(world, "back")
-    assert [s for s, state in states(restore).items() if state != "pending"] == BEGINS
+    assert [s for s, state in states(restore).items() if state != "pending"] == FIRST_STEPS
     assert await replicas(world) == {"web": 0, "queue": 0, "idle": 0, "other": 5}
     await settle(world, "Deployment", "web")
     restore = await world.look("Restore", "back")
     assert restore["status"]["step"] == "stop-application"
     assert "StatefulSet queue" in restore["status"]["steps"][2]["message"]
     await orders.reconcile()
-    assert await closed_by(world) == "", "clients are refused while the application still ends"
+    assert await closed_by(world) == "", "clients are refused while the application is still shutting down"
     await settle(world, "StatefulSet", "queue")
     restore = await world.look("Restore", "back")
     assert restore["status"]["step"] == "close-door"
@@ -142,9 +144,9 @@ async def test_step_by_step(world: World) -> None:
     await world.look("Backup", safety)
     restore = await world.look("Restore", "back")
     (job,) = await world.jobs("restore")
-    told = task_of(job).restore
-    assert told is not None
-    assert told.mode == "in-place"
+    task = task_of(job).restore
+    assert task is not None
+    assert task.mode == "in-place"
     await world.finish(job, restored(restore["status"]["backupName"]))
     assert (await world.look("Restore", "back"))["status"]["step"] == "open-door"
     assert await replicas(world) == {"web": 0, "queue": 0, "idle": 0, "other": 5}
@@ -158,10 +160,10 @@ async def test_step_by_step(world: World) -> None:
 
 
 @pytest.mark.core
-async def test_when_it_fails_all_is_as_it_was(world: World) -> None:
-    orders = await world_of(world)
-    await asked(world)
-    restore = await closed(world, orders)
+async def test_failed_restore_restarts_the_application_and_admits_clients(world: World) -> None:
+    orders = await set_up_application(world)
+    await request_restore(world)
+    restore = await advance_to_closed_gate(world, orders)
     safety = restore["status"]["safetyBackup"]
     await world.look("Backup", safety)
     job = next(j for j in await world.jobs("backup") if j["metadata"]["ownerReferences"][0]["name"] == safety)
@@ -174,14 +176,14 @@ async def test_when_it_fails_all_is_as_it_was(world: World) -> None:
     assert await closed_by(world) == ""
 
 
-@pytest.mark.parametrize(("free", "goes_on"), [(50_000_000, False), (100_000_000, True)])
-async def test_no_room_is_found_before_anybody_is_stopped(world: World, free: int, goes_on: bool) -> None:
-    """The backup has 300 million bytes, and a database that is restored may take less."""
-    orders = await world_of(world)
-    await asked(world)
+@pytest.mark.parametrize(("free", "proceeds"), [(50_000_000, False), (100_000_000, True)])
+async def test_free_space_is_checked_before_the_application_is_stopped(world: World, free: int, proceeds: bool) -> None:
+    """The backup is 300 MB, but the restored database may be smaller."""
+    orders = await set_up_application(world)
+    await request_restore(world)
     await orders.answer(free=free)
     restore = await verified(world, "back")
-    if goes_on:
+    if proceeds:
         assert restore["status"]["step"] == "stop-application"
         return
     assert condition(restore, "Failed") == ("True", "NoRoom")
@@ -190,11 +192,11 @@ async def test_no_room_is_found_before_anybody_is_stopped(world: World, free: in
 
 
 async def test_clients_do_not_wait_for_a_job_that_a_quota_refuses(world: World) -> None:
-    orders = await world_of(world)
-    await asked(world)
+    orders = await set_up_application(world)
+    await request_restore(world)
     no_jobs = {"count/jobs.batch": "0"}
     quota = {"apiVersion": "v1", "kind": "ResourceQuota", "metadata": {"name": "none"}, "spec": {"hard": no_jobs}}
-    restore = await closed(world, orders)
+    restore = await advance_to_closed_gate(world, orders)
     world.kubectl.apply(quota, namespace=world.namespace)
     world.kubectl.run(
         *("patch", "resourcequota", "none", "-n", world.namespace, "--subresource=status", "--type=merge"),
@@ -212,11 +214,11 @@ async def test_clients_do_not_wait_for_a_job_that_a_quota_refuses(world: World) 
 
 
 @pytest.mark.parametrize("began", [False, True])
-async def test_clients_do_not_wait_for_a_pod_that_is_never_made(world: World, began: bool) -> None:
-    """One that was at work is followed by another."""
-    orders = await world_of(world)
-    await asked(world)
-    restore = await closed(world, orders)
+async def test_clients_do_not_wait_for_a_pod_that_is_never_created(world: World, began: bool) -> None:
+    """If an earlier Pod reported progress, the Restore waits for its replacement."""
+    orders = await set_up_application(world)
+    await request_restore(world)
+    restore = await advance_to_closed_gate(world, orders)
     backup = await world.look("Backup", restore["status"]["safetyBackup"])
     job = next(j for j in await world.jobs("backup") if j["metadata"]["ownerReferences"][0]["name"] != "good")
     await world.finish(job, backup_result(backup["status"]["backupName"]))
@@ -227,8 +229,8 @@ async def test_clients_do_not_wait_for_a_pod_that_is_never_made(world: World, be
     status = {"status": {"startTime": since}}
     await world.kube.patch("Job", world.namespace, job["metadata"]["name"], status, subresource="status")
     at = datetime.fromisoformat(since) + timedelta(seconds=9 if began else -9)
-    said = {"status": {"progress": {"step": "Checking", "updatedAt": at.isoformat()}}}
-    await world.kube.patch("Restore", world.namespace, "back", said, subresource="status")
+    progress = {"status": {"progress": {"step": "Checking", "updatedAt": at.isoformat()}}}
+    await world.kube.patch("Restore", world.namespace, "back", progress, subresource="status")
     world.env.ahead[0] += 960
     restore = await world.look("Restore", "back")
     assert restore["status"]["phase"] == ("Running" if began else "Failed")
@@ -237,17 +239,19 @@ async def test_clients_do_not_wait_for_a_pod_that_is_never_made(world: World, be
         assert await world.jobs("restore") == []
 
 
-@pytest.mark.parametrize("notices", ["Restore", "DatabaseCluster"])
-async def test_when_it_is_deleted_all_is_as_it_was(world: World, notices: str) -> None:
-    """Whoever notices: the event of the deletion may have come while nobody listened."""
-    orders = await world_of(world)
-    await asked(world)
-    await closed(world, orders)
-    # Of a spec that is refused nothing is written; clients are let in all the same.
+@pytest.mark.parametrize("reconciled_kind", ["Restore", "DatabaseCluster"])
+async def test_deleting_the_restore_restarts_the_application_and_admits_clients(
+    world: World, reconciled_kind: str
+) -> None:
+    """Either reconciler cleans up, because the controller may have missed the deletion event."""
+    orders = await set_up_application(world)
+    await request_restore(world)
+    await advance_to_closed_gate(world, orders)
+    # An invalid spec is not applied, but clients must still be admitted.
     wrong = {"spec": {"parameters": {"shared_buffers": "a lot"}}}
     await world.kube.patch("DatabaseCluster", world.namespace, "orders", wrong)
     await world.kube.delete("Restore", world.namespace, "back")
-    if notices == "Restore":
+    if reconciled_kind == "Restore":
         world.env.queue.add(Key("Restore", world.namespace, "back"))
         await world.run()
         assert await replicas(world) == {"web": 3, "queue": 2, "idle": 0, "other": 5}
@@ -259,9 +263,9 @@ async def test_when_it_is_deleted_all_is_as_it_was(world: World, notices: str) -
     assert await replicas(world) == {"web": 3, "queue": 2, "idle": 0, "other": 5}
 
 
-async def test_when_it_is_deleted_while_nobody_listens_and_clients_are_not_refused_yet(world: World) -> None:
-    await world_of(world)
-    await asked(world)
+async def test_resync_restarts_the_application_if_a_deletion_before_the_gate_closed_was_missed(world: World) -> None:
+    await set_up_application(world)
+    await request_restore(world)
     await verified(world, "back")
     assert (await replicas(world))["web"] == 0
     await world.kube.delete("Restore", world.namespace, "back")
@@ -269,19 +273,19 @@ async def test_when_it_is_deleted_while_nobody_listens_and_clients_are_not_refus
     assert await replicas(world) == {"web": 3, "queue": 2, "idle": 0, "other": 5}
 
 
-async def test_a_workload_that_cannot_be_started_keeps_nothing_else_back(
+async def test_workload_that_cannot_be_restarted_does_not_block_other_cleanup(
     world: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    orders = await world_of(world)
-    await asked(world)
-    await closed(world, orders)
+    orders = await set_up_application(world)
+    await request_restore(world)
+    await advance_to_closed_gate(world, orders)
     await world.kube.delete("Restore", world.namespace, "back")
     patch = world.kube.patch
 
-    async def refused(kind: str, namespace: str | None, name: str, *more: Any, **how: Any) -> Object:
+    async def refused(kind: str, namespace: str | None, name: str, *more: Any, **options: Any) -> Object:
         if name == "web":
             raise Forbidden("no", status=403)
-        return await patch(kind, namespace, name, *more, **how)
+        return await patch(kind, namespace, name, *more, **options)
 
     monkeypatch.setattr(world.kube, "patch", refused)
     await orders.reconcile()
@@ -292,11 +296,11 @@ async def test_a_workload_that_cannot_be_started_keeps_nothing_else_back(
     assert (await replicas(world))["web"] == 3
 
 
-async def test_while_a_pod_still_replaces_the_data_clients_stay_out(world: World) -> None:
-    """The Job of a Restore that is deleted goes some time after it."""
-    orders = await world_of(world)
-    restore = await asked(world)
-    await closed(world, orders)
+async def test_clients_are_refused_while_a_pod_is_still_replacing_data(world: World) -> None:
+    """A deleted Restore's Job is garbage-collected only after a delay."""
+    orders = await set_up_application(world)
+    restore = await request_restore(world)
+    await advance_to_closed_gate(world, orders)
     await world.make("Pod", "writes", POD, metadata={"labels": labels("orders", "restore")})
     await world.kube.delete("Restore", world.namespace, "back")
     await orders.reconcile()
@@ -307,28 +311,28 @@ async def test_while_a_pod_still_replaces_the_data_clients_stay_out(world: World
     assert await closed_by(world) == ""
 
 
-async def test_a_pod_on_a_node_that_is_gone_keeps_nobody_out_for_ever(world: World) -> None:
-    orders = await world_of(world)
-    restore = await asked(world)
-    await closed(world, orders)
+async def test_pod_on_a_lost_node_does_not_block_clients_forever(world: World) -> None:
+    orders = await set_up_application(world)
+    restore = await request_restore(world)
+    await advance_to_closed_gate(world, orders)
     await world.make("Pod", "writes", {**POD, "nodeName": "gone"}, metadata={"labels": labels("orders", "restore")})
     await world.kube.delete("Restore", world.namespace, "back")
-    await world.kube.delete("Pod", world.namespace, "writes")  # as the Job's deletion does; no kubelet ends it
+    await world.kube.delete("Pod", world.namespace, "writes")  # like deleting the Job; there is no kubelet
     await orders.reconcile()
     assert await closed_by(world) == restore["metadata"]["uid"]
     ready = await orders.condition("Ready")
     assert ready is not None
     assert ready[0] == "False"
-    world.env.ahead[0] += 120  # type: ignore[attr-defined]  # its clock
+    world.env.ahead[0] += 120  # type: ignore[attr-defined]  # the test's clock
     await orders.reconcile()
     assert await closed_by(world) == ""
     assert await world.kube.get("Pod", world.namespace, "writes") is None
 
 
-async def test_a_copy_without_its_status_replaces_nothing_again(world: World) -> None:
-    """As tools make it that save a namespace and bring it back."""
-    await world_of(world)
-    await asked(world)
+async def test_restore_or_backup_recreated_without_status_does_not_run_again(world: World) -> None:
+    """Tools that back up and restore a namespace create such copies."""
+    await set_up_application(world)
+    await request_restore(world)
     for kind, name in (("Restore", "back"), ("Backup", "good")):
         before = await world.kube.get(kind, world.namespace, name)
         assert before is not None
@@ -340,10 +344,10 @@ async def test_a_copy_without_its_status_replaces_nothing_again(world: World) ->
     assert await replicas(world) == {"web": 3, "queue": 2, "idle": 0, "other": 5}
 
 
-async def test_what_a_failed_restore_left_at_work_is_ended(world: World) -> None:
-    """The controller ended between the two."""
-    await world_of(world)
-    restore = await asked(world)
+async def test_leftover_job_of_a_failed_restore_is_deleted(world: World) -> None:
+    """The controller crashed after it recorded the failure and before it deleted the Job."""
+    await set_up_application(world)
+    restore = await request_restore(world)
     (job,) = await world.jobs("verify")
     status = {**restore["status"], "phase": "Failed", "job": job["metadata"]["name"]}
     await world.kube.patch("Restore", world.namespace, "back", {"status": status}, subresource="status")
@@ -351,13 +355,13 @@ async def test_what_a_failed_restore_left_at_work_is_ended(world: World) -> None
     assert await world.jobs("verify") == []
 
 
-async def test_pods_that_are_about_to_end_are_waited_for(world: World) -> None:
-    """A Deployment's status counts them no more. One that only has the same labels is somebody else's."""
-    await world_of(world)
-    await asked(world)
+async def test_restore_waits_for_terminating_application_pods(world: World) -> None:
+    """A Deployment's status does not count terminating Pods. A Pod that merely shares its labels is ignored."""
+    await set_up_application(world)
+    await request_restore(world)
     await world.make("Pod", "of-a-job", POD, metadata={"labels": {"pod": "web"}})
     await world.make("Pod", "web-1", {**POD, "nodeName": "node1"}, metadata={"labels": {"pod": "web"}})
-    await world.kube.delete("Pod", world.namespace, "web-1")  # no kubelet ends it
+    await world.kube.delete("Pod", world.namespace, "web-1")  # stays terminating, as there is no kubelet
     await verified(world, "back")
     await settle(world, "Deployment", "web")
     await settle(world, "StatefulSet", "queue")
@@ -367,16 +371,16 @@ async def test_pods_that_are_about_to_end_are_waited_for(world: World) -> None:
     assert (await world.look("Restore", "back"))["status"]["step"] == "close-door"
 
 
-async def test_an_empty_value_is_a_value_and_not_any(world: World) -> None:
-    await world_of(world)
-    restore = await asked(world, applicationSelector={"matchLabels": {"app": ""}})
+async def test_empty_selector_value_is_not_a_wildcard(world: World) -> None:
+    await set_up_application(world)
+    restore = await request_restore(world, applicationSelector={"matchLabels": {"app": ""}})
     assert condition(restore, "Ready") == ("False", "MissingApplication")
 
 
-async def test_one_that_began_under_an_earlier_version_goes_on_by_its_own_steps(world: World) -> None:
+async def test_restore_started_by_an_older_version_keeps_its_original_steps(world: World) -> None:
     """It has neither stopped the application nor refused clients, and is past the point where that helps."""
-    await world_of(world)
-    restore = await asked(world)
+    await set_up_application(world)
+    restore = await request_restore(world)
     before = [
         {"name": "check", "state": "done", "startedAt": "2026-03-01T02:00:00Z", "finishedAt": "2026-03-01T02:00:00Z"},
         {"name": "verify", "state": "running", "startedAt": "2026-03-01T02:00:00Z"},
@@ -390,33 +394,33 @@ async def test_one_that_began_under_an_earlier_version_goes_on_by_its_own_steps(
     assert await replicas(world) == {"web": 3, "queue": 2, "idle": 0, "other": 5}
 
 
-async def test_what_somebody_started_meanwhile_is_left_as_it_is(world: World) -> None:
-    orders = await world_of(world)
-    await asked(world)
-    await closed(world, orders)
+async def test_workload_scaled_up_during_the_restore_keeps_its_replicas(world: World) -> None:
+    orders = await set_up_application(world)
+    await request_restore(world)
+    await advance_to_closed_gate(world, orders)
     await world.kube.patch("Deployment", world.namespace, "web", {"spec": {"replicas": 7}})
     await world.kube.delete("Restore", world.namespace, "back")
     await orders.reconcile()
     assert await replicas(world) == {"web": 7, "queue": 2, "idle": 0, "other": 5}
 
 
-async def test_a_selector_that_matches_nothing_is_said_before_anything_is_done(world: World) -> None:
-    await world_of(world)
-    restore = await asked(world, applicationSelector={"matchLabels": {"app": "shpo"}})
+async def test_selector_that_matches_nothing_is_reported_before_any_change(world: World) -> None:
+    await set_up_application(world)
+    restore = await request_restore(world, applicationSelector={"matchLabels": {"app": "shpo"}})
     assert condition(restore, "Ready") == ("False", "MissingApplication")
     assert "app=shpo" in restore["status"]["steps"][0]["message"]
     assert await world.jobs("verify") == []
 
 
-async def test_a_backup_that_ended_while_it_waited_is_not_the_one_that_a_schedule_means(world: World) -> None:
-    """It may hold the very damage that the Restore is to undo."""
-    await world_of(world)
+async def test_restore_from_a_schedule_ignores_a_backup_that_finished_after_the_request(world: World) -> None:
+    """That backup may contain the damage that the Restore is meant to undo."""
+    await set_up_application(world)
     labels = {"labels": {SCHEDULE_LABEL: "nightly"}}
     for name in ("before", "after"):
         await world.make("Backup", name, {"cluster": "orders"}, metadata=labels)
         backup = await world.look("Backup", name)
         if name == "after":
-            restore = await asked(world, source={"schedule": {"name": "nightly"}})
+            restore = await request_restore(world, source={"schedule": {"name": "nightly"}})
             assert condition(restore, "Ready") == ("False", "BackupInProgress")
         job = next(j for j in await world.jobs("backup") if j["metadata"]["ownerReferences"][0]["name"] == name)
         result = backup_result(backup["status"]["backupName"])
@@ -430,6 +434,6 @@ async def test_a_backup_that_ended_while_it_waited_is_not_the_one_that_a_schedul
             chosen = backup["status"]["backupName"]
     await world.look("Restore", "back")
     (check,) = await world.jobs("verify")
-    told = task_of(check).verify
-    assert told is not None
-    assert told.backup == chosen
+    task = task_of(check).verify
+    assert task is not None
+    assert task.backup == chosen

@@ -1,4 +1,4 @@
-"""A limit of bytes a second on its way to the Jobs: of a Backup, a schedule, its drills, and every Job of a Restore."""
+"""`maxRate` is passed to the Jobs of Backups, schedules, drills and Restores."""
 
 from __future__ import annotations
 
@@ -7,50 +7,50 @@ import pytest
 from matriarch.kube.client import Object
 from matriarch.resources.jobs.job import DEADLINE
 from tests.apiserver import recovery_world as recoveries
-from tests.apiserver.backup_world import World, begun
+from tests.apiserver.backup_world import World, start_backup
 from tests.apiserver.backup_world import task as task_of
 from tests.apiserver.jobs.restores import source, verified
-from tests.apiserver.jobs.schedules import DRILL, drilled, hourly
+from tests.apiserver.jobs.schedules import DRILL, hourly, start_drill
 
 MIB = 1 << 20
 
 
-def told(job: Object) -> tuple[int | None, bool]:
-    """The limit, and whether the Job has longer than others."""
+def job_limits(job: Object) -> tuple[int | None, bool]:
+    """Return the rate limit, and whether the Job has an extended deadline."""
     return task_of(job).max_rate, job["spec"]["activeDeadlineSeconds"] > DEADLINE
 
 
 @pytest.mark.parametrize(
     ("spec", "expected"), [({}, (None, False)), ({"maxRate": "20Mi"}, (20 * MIB, True))], ids=["none", "20Mi"]
 )
-async def test_of_a_backup(world: World, spec: Object, expected: tuple[int | None, bool]) -> None:
+async def test_backup_job_gets_the_rate_limit(world: World, spec: Object, expected: tuple[int | None, bool]) -> None:
     await world.credentials()
     await world.cluster()
-    _, job = await begun(world, **spec)
-    assert told(job) == expected
+    _, job = await start_backup(world, **spec)
+    assert job_limits(job) == expected
     if not spec:
         text = job["spec"]["template"]["spec"]["containers"][0]["env"][0]["value"]
-        assert "max_rate" not in text, "an engine of an earlier release refuses what it does not know"
+        assert "max_rate" not in text, "an older backup engine rejects unknown fields"
 
 
-async def test_of_a_schedule_s_backups(world: World) -> None:
+async def test_scheduled_backup_inherits_the_rate_limit(world: World) -> None:
     await world.credentials()
     await world.cluster()
     await hourly(world, maxRate="20Mi")
     (backup,) = await world.kube.list("Backup", world.namespace)
     assert backup["spec"]["maxRate"] == "20Mi"
     (job,) = await world.jobs("backup")
-    assert told(job) == (20 * MIB, True)
+    assert job_limits(job) == (20 * MIB, True)
 
 
-async def test_a_drill_has_its_own(world: World) -> None:
-    """It measures how long a restore takes."""
-    _, _, job = await drilled(world, maxRate="20Mi", drill={**DRILL, "maxRate": "100M"})
+async def test_drill_has_its_own_rate_limit(world: World) -> None:
+    """A drill measures restore time, so the backup's limit must not apply."""
+    _, _, job = await start_drill(world, maxRate="20Mi", drill={**DRILL, "maxRate": "100M"})
     assert task_of(job).max_rate == 100_000_000
-    assert job["spec"]["activeDeadlineSeconds"] < DEADLINE, "its own time-out counts"
+    assert job["spec"]["activeDeadlineSeconds"] < DEADLINE, "the drill's own timeout applies"
 
 
-async def test_of_a_restore_s_check_and_load(world: World) -> None:
+async def test_logical_restore_passes_the_rate_limit_to_both_jobs(world: World) -> None:
     await source(world)
     spec = {"source": {"backup": {"name": "good"}}, "target": {"cluster": "again"}, "maxRate": "5Mi"}
     await world.make("Restore", "back", spec)
@@ -60,18 +60,18 @@ async def test_of_a_restore_s_check_and_load(world: World) -> None:
     await world.look("Restore", "back")
     for purpose in ("verify", "restore"):
         (job,) = await world.jobs(purpose)
-        assert told(job) == (5 * MIB, True), purpose
+        assert job_limits(job) == (5 * MIB, True), purpose
 
 
-async def test_of_a_recovery(world: World) -> None:
+async def test_physical_restore_job_gets_the_rate_limit(world: World) -> None:
     await recoveries.source(world)
     await recoveries.physical(world, "good", 2)
-    made = await world.make("Restore", "back", recoveries.restore_of({"backup": {"name": "good"}}, maxRate="5Mi"))
+    created = await world.make("Restore", "back", recoveries.restore_of({"backup": {"name": "good"}}, maxRate="5Mi"))
     await world.look("Restore", "back")
     (job,) = await world.jobs("verify")
     await world.finish(job, recoveries.checked(recoveries.file_of(2)))
     await world.look("Restore", "back")
-    await recoveries.hold(world, "again", made["metadata"]["uid"])
+    await recoveries.hold(world, "again", created["metadata"]["uid"])
     await world.look("Restore", "back")
     (job,) = await world.jobs("restore")
-    assert told(job) == (5 * MIB, True)
+    assert job_limits(job) == (5 * MIB, True)

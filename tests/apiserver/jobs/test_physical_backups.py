@@ -1,4 +1,4 @@
-"""Physical backups on a real API server: beside which instance the Job runs, and what a Backup says of its files."""
+"""Physical backups on a real API server: which instance the Job reads from, and what the Backup reports."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from dataclasses import replace
 import pytest
 
 from matriarch.jobs.result import PhysicalResult
-from tests.apiserver.backup_world import World, backup_result, begun, condition
+from tests.apiserver.backup_world import World, backup_result, condition, start_backup
 from tests.apiserver.backup_world import task as task_of
 
 
@@ -37,18 +37,18 @@ async def test_a_physical_backup_runs_beside_a_replica_and_one_with_bad_pages_is
     await world.credentials()
     await world.cluster()
     await members(world)
-    backup, job = await begun(world, "files", method="physical")
-    told = task_of(job)
-    assert told.server is not None
-    assert told.server.hosts == (f"orders-2.orders-members.{world.namespace}.svc",), "the replica with the least lag"
-    assert told.backup is not None
-    assert (told.backup.method, told.backup.pgdata) == ("physical", "/var/lib/matriarch/pgdata")
+    backup, job = await start_backup(world, "files", method="physical")
+    task = task_of(job)
+    assert task.server is not None
+    assert task.server.hosts == (f"orders-2.orders-members.{world.namespace}.svc",), "the replica with the least lag"
+    assert task.backup is not None
+    assert (task.backup.method, task.backup.pgdata) == ("physical", "/var/lib/matriarch/pgdata")
     chosen = backup["status"]["backupName"]
     assert chosen.endswith(f"Z-{backup['status']['id']}")
     pages = PhysicalResult(start_lsn="0/2000028", files=1000, pages="suspect", pages_checked=5000, bad_pages=2)
-    made = backup_result(f"{chosen}abcdef")
-    assert made.backup is not None
-    await world.finish(job, replace(made, backup=replace(made.backup, tables=0, rows=0, physical=pages)))
+    result = backup_result(f"{chosen}abcdef")
+    assert result.backup is not None
+    await world.finish(job, replace(result, backup=replace(result.backup, tables=0, rows=0, physical=pages)))
     done = await world.look("Backup", "files")
     assert condition(done, "Complete") == ("True", "Suspect")
     assert condition(done, "Suspect") == ("True", "PageChecksums")
@@ -69,60 +69,60 @@ async def test_a_physical_backup_runs_beside_a_replica_and_one_with_bad_pages_is
     assert await world.jobs("verify") == []
 
 
-async def test_an_incremental_backup_is_asked_for_and_its_parent_is_shown(world: World) -> None:
+async def test_incremental_backup_is_requested_and_reports_its_parent(world: World) -> None:
     await world.credentials()
     await world.cluster()
     await members(world)
-    backup, job = await begun(world, "files", method="physical", incremental={"maxIncrements": 3})
-    told = task_of(job)
-    assert told.backup is not None
-    assert told.backup.max_increments == 3
-    made = backup_result(f"{backup['status']['backupName']}abcdef")
-    assert made.backup is not None
+    backup, job = await start_backup(world, "files", method="physical", incremental={"maxIncrements": 3})
+    task = task_of(job)
+    assert task.backup is not None
+    assert task.backup.max_increments == 3
+    result = backup_result(f"{backup['status']['backupName']}abcdef")
+    assert result.backup is not None
     pages = PhysicalResult(
         start_lsn="0/2000028", files=1000, pages="passed", pages_checked=50, bad_pages=0, type="incremental",
         parent="k3vq7m2xw4abcdef", increments=2, whole_size=8 << 30,
     )  # fmt: skip
-    await world.finish(job, replace(made, backup=replace(made.backup, tables=0, rows=0, physical=pages)))
+    await world.finish(job, replace(result, backup=replace(result.backup, tables=0, rows=0, physical=pages)))
     shown = (await world.look("Backup", "files"))["status"]["physical"]
     assert shown["type"] == "incremental"
     assert (shown["parent"], shown["increments"], shown["wholeBytes"]) == ("k3vq7m2xw4abcdef", 2, 8 << 30)
     assert "fullBecause" not in shown
 
 
-async def test_a_first_physical_backup_waits_for_the_archive_that_begins_with_it_but_not_for_long(
+async def test_first_physical_backup_waits_a_limited_time_for_wal_archiving_to_start(
     world: World,
 ) -> None:
     await world.credentials()
     await world.cluster()
     await members(world, archives=False)
 
-    async def noted() -> object:
+    async def archive_status() -> object:
         cluster = await world.kube.get("DatabaseCluster", world.namespace, "orders")
         assert cluster is not None
         return cluster["status"]["backup"].get("archive")
 
     await world.make("Backup", "rows", {"cluster": "orders"})
     await world.look("Backup", "rows")
-    assert await noted() is None, "SQL needs no WAL"
+    assert await archive_status() is None, "a logical backup needs no WAL"
     (job,) = await world.jobs("backup")
     await world.finish(job, backup_result((await world.look("Backup", "rows"))["status"]["backupName"] + "abcdef"))
     await world.look("Backup", "rows")
 
     await world.make("Backup", "files", {"cluster": "orders", "method": "physical"})
-    waits = await world.look("Backup", "files")
-    assert condition(waits, "Ready") == ("False", "ArchiveBegins")
-    begun = await noted()
-    assert isinstance(begun, dict)
-    assert begun["store"] == "offsite"
-    assert "proven" not in begun
+    waiting = await world.look("Backup", "files")
+    assert condition(waiting, "Ready") == ("False", "ArchiveBegins")
+    archive = await archive_status()
+    assert isinstance(archive, dict)
+    assert archive["store"] == "offsite"
+    assert "proven" not in archive
     assert len(await world.jobs("backup")) == 1
     world.env.ahead[0] += 61
     assert (await world.look("Backup", "files"))["status"]["phase"] == "Running"
     assert len(await world.jobs("backup")) == 2
 
 
-async def test_it_waits_longer_for_pods_that_are_yet_to_get_the_store_s_credentials(world: World) -> None:
+async def test_backup_waits_longer_while_pods_lack_the_store_credentials(world: World) -> None:
     await world.credentials()
     await world.cluster()
     await members(world, archives=False, outdated=True)
@@ -136,19 +136,19 @@ async def test_it_waits_longer_for_pods_that_are_yet_to_get_the_store_s_credenti
     assert (await world.look("Backup", "files"))["status"]["phase"] == "Running"
 
 
-async def test_an_archive_of_before_is_known_by_the_lease(world: World) -> None:
+async def test_existing_archive_is_recognized_from_the_lease(world: World) -> None:
     await world.credentials()
     metadata = {"annotations": {"matriarch.dev/archives-to": "offsite"}}
     lease = {"apiVersion": "coordination.k8s.io/v1", "kind": "Lease"}
     await world.kube.create({**lease, "metadata": {"name": "orders", "namespace": world.namespace, **metadata}})
     await world.cluster()
-    await world.look_backups("orders")
+    await world.reconcile_backups("orders")
     cluster = await world.kube.get("DatabaseCluster", world.namespace, "orders")
     assert cluster is not None
     assert cluster["status"]["backup"]["archive"] == {"store": "offsite", "proven": True}
 
 
-async def test_volumes_that_only_one_pod_may_mount_are_refused_before_a_job_is_made(world: World) -> None:
+async def test_read_write_once_pod_volumes_are_rejected_before_a_job_is_created(world: World) -> None:
     await world.credentials()
     await world.cluster()
     await members(world, mode="ReadWriteOncePod")
@@ -168,6 +168,6 @@ async def test_a_backup_fits_on_a_full_node_unless_a_limit_range_needs_requests(
     await world.credentials()
     await world.cluster()
     await members(world)
-    _, job = await begun(world, "files", method="physical")
+    _, job = await start_backup(world, "files", method="physical")
     requests = job["spec"]["template"]["spec"]["containers"][0]["resources"]["requests"]
     assert requests == ({"cpu": "100m", "memory": "128Mi"} if rule else {"cpu": "0", "memory": "0"})

@@ -12,7 +12,7 @@ from matriarch.decide.ha.lease import RestoreHold
 from matriarch.jobs.spec import RecoveryTarget
 from matriarch.kube.client import Object
 from matriarch.resources import names
-from tests.apiserver.backup_world import IMAGE, S3, SHA, Dying, World, condition, failure
+from tests.apiserver.backup_world import IMAGE, S3, SHA, ControllerCrash, World, condition, failure
 from tests.apiserver.backup_world import task as task_of
 from tests.apiserver.recovery_world import (
     NEW_SYSTEM,
@@ -29,23 +29,23 @@ from tests.apiserver.recovery_world import (
 
 
 @pytest.mark.core
-async def test_to_a_moment_step_by_step(world: World) -> None:
+async def test_point_in_time_recovery_step_by_step(world: World) -> None:
     await source(world)
     await physical(world, "good", 2)
     spec = restore_of({"backup": {"name": "good"}}, recoveryTarget={"time": "2026-03-01T03:30:00.5Z"})
     spec["target"]["overrides"] = {"instances": 1}
-    made = await world.make("Restore", "back", spec)
-    uid = made["metadata"]["uid"]
+    created = await world.make("Restore", "back", spec)
+    uid = created["metadata"]["uid"]
     restore = await world.look("Restore", "back")
     steps = ["check", "verify", "create-cluster", "prepare-volume", "restore", "start"]
     assert [s["name"] for s in restore["status"]["steps"]] == steps
     (job,) = await world.jobs("verify")
-    told = task_of(job).verify
-    assert told is not None
-    assert (told.backup, told.method, told.manifest_sha256) == (file_of(2), "physical", SHA)
-    assert told.moment == RecoveryTarget(kind="time", value="2026-03-01T03:30:00.5Z")
+    task = task_of(job).verify
+    assert task is not None
+    assert (task.backup, task.method, task.manifest_sha256) == (file_of(2), "physical", SHA)
+    assert task.moment == RecoveryTarget(kind="time", value="2026-03-01T03:30:00.5Z")
     assert job["spec"]["template"]["spec"]["containers"][0]["command"][-1] == "matriarch.recovery.job"
-    assert await world.kube.get("DatabaseCluster", world.namespace, "again") is None, "made before the check"
+    assert await world.kube.get("DatabaseCluster", world.namespace, "again") is None, "created before verification"
 
     await world.finish(job, checked(file_of(2)))
     restore = await world.look("Restore", "back")
@@ -67,7 +67,7 @@ async def test_to_a_moment_step_by_step(world: World) -> None:
     recover = task_of(job).recover
     assert recover is not None
     assert (recover.backup, recover.restore_id, recover.moment.kind) == (file_of(2), uid, "time")
-    assert (await lease_of(world, "again")).held, "an instance could start on nothing"
+    assert (await lease_of(world, "again")).held, "an instance could start on an empty volume"
 
     await world.finish(job, recovered(file_of(2), "Subscriptions were disabled: shop.s."))
     restore = await world.look("Restore", "back")
@@ -81,9 +81,9 @@ async def test_to_a_moment_step_by_step(world: World) -> None:
     done = await world.look("Restore", "back")
     assert condition(done, "Complete") == ("True", "Complete")
     status = done["status"]
-    (said,) = (c["message"] for c in status["conditions"] if c["type"] == "Complete")
-    assert "Subscriptions were disabled: shop.s." in said
-    assert status["recovered"]["lastCommit"] in said
+    (message,) = (c["message"] for c in status["conditions"] if c["type"] == "Complete")
+    assert "Subscriptions were disabled: shop.s." in message
+    assert status["recovered"]["lastCommit"] in message
     assert condition(done, "WritesNotRestored") is None
     assert status["recovered"] == {
         "lsn": "0/5000148",
@@ -99,7 +99,7 @@ async def test_to_a_moment_step_by_step(world: World) -> None:
     assert {s["state"] for s in status["steps"]} == {"done"}
 
 
-FAR: Object = {"name": "other", "s3": {**S3["s3"], "bucket": "others"}}
+OTHER_STORE: Object = {"name": "other", "s3": {**S3["s3"], "bucket": "others"}}
 
 
 @pytest.mark.parametrize(
@@ -107,12 +107,14 @@ FAR: Object = {"name": "other", "s3": {**S3["s3"], "bucket": "others"}}
     [
         pytest.param({}, {"recoveryTarget": {"time": "2026-06-31T00:00:00Z"}}, "InvalidTarget", id="no such day"),
         pytest.param({"physical": {"pages": "suspect"}}, {}, "Suspect", id="bad pages"),
-        pytest.param({"store": FAR}, {"recoveryTarget": {"to": "latest"}}, "ArchiveElsewhere",
+        pytest.param({"store": OTHER_STORE}, {"recoveryTarget": {"to": "latest"}}, "ArchiveElsewhere",
                      id="backup and archive in two stores"),
-        pytest.param({}, {"target": {"cluster": "orders"}}, "TargetExists", id="the target is there"),
+        pytest.param({}, {"target": {"cluster": "orders"}}, "TargetExists", id="target exists"),
     ],
 )  # fmt: skip
-async def test_refused_before_anything_is_made(world: World, backup: Object, spec: Object, reason: str) -> None:
+async def test_invalid_restore_is_rejected_before_anything_is_created(
+    world: World, backup: Object, spec: Object, reason: str
+) -> None:
     await source(world, backup={"stores": [S3], "walArchive": {"store": S3["name"]}})
     await physical(world, "good", 2, **backup)
     await world.make("Restore", "back", {**restore_of({"backup": {"name": "good"}}), **spec})
@@ -122,27 +124,27 @@ async def test_refused_before_anything_is_made(world: World, backup: Object, spe
     assert await world.kube.get("DatabaseCluster", world.namespace, "again") is None
 
 
-async def test_no_such_day_after_a_schedule_s_backups(world: World) -> None:
+async def test_restore_from_a_schedule_rejects_a_nonexistent_date(world: World) -> None:
     await source(world)
     await physical(world, "nightly-2", 2, schedule="nightly")
-    never = restore_of({"schedule": {"name": "nightly"}}, recoveryTarget={"time": "2026-06-31T00:00:00Z"})
-    await world.make("Restore", "back", never)
+    invalid = restore_of({"schedule": {"name": "nightly"}}, recoveryTarget={"time": "2026-06-31T00:00:00Z"})
+    await world.make("Restore", "back", invalid)
     restore = await world.look("Restore", "back")
     assert condition(restore, "Failed") == ("True", "InvalidTarget")
 
 
-async def test_a_logical_backup_has_no_moments(world: World) -> None:
+async def test_logical_backup_rejects_a_recovery_target(world: World) -> None:
     await source(world)
     await physical(world, "good", 2)
     await world.make("Backup", "dump", {"cluster": "orders"})
     obj = {"kind": "Backup", "metadata": {"name": "dump", "namespace": world.namespace}}
-    files = {"phase": "Complete", "backupName": file_of(3), "store": S3, "finishedAt": "2026-03-01T03:10:00Z"}
-    await world.kube.apply_status({**obj, "status": files}, manager="matriarch-controller")
+    status = {"phase": "Complete", "backupName": file_of(3), "store": S3, "finishedAt": "2026-03-01T03:10:00Z"}
+    await world.kube.apply_status({**obj, "status": status}, manager="matriarch-controller")
     await world.make("Restore", "back", restore_of({"backup": {"name": "dump"}}, recoveryTarget={"to": "latest"}))
     assert condition(await world.look("Restore", "back"), "Failed") == ("True", "LogicalBackup")
 
 
-async def test_what_the_job_refuses_leaves_nothing(world: World) -> None:
+async def test_failed_verification_creates_no_cluster(world: World) -> None:
     await source(world)
     await physical(world, "good", 2)
     await world.make("Restore", "back", restore_of({"backup": {"name": "good"}}, recoveryTarget={"lsn": "FF/0"}))
@@ -165,7 +167,7 @@ async def test_what_the_job_refuses_leaves_nothing(world: World) -> None:
         ({"lsn": "0/3000149"}, 3),
     ],
 )
-async def test_a_schedule_s_newest_good_backup_before_the_target(
+async def test_restore_from_a_schedule_selects_the_newest_good_backup_before_the_target(
     world: World, target: Object | None, chosen: int
 ) -> None:
     await source(world)
@@ -177,9 +179,9 @@ async def test_a_schedule_s_newest_good_backup_before_the_target(
     await world.make("Restore", "back", restore_of({"schedule": {"name": "nightly"}}, **more))
     await world.look("Restore", "back")
     (job,) = await world.jobs("verify")
-    told = task_of(job).verify
-    assert told is not None
-    assert told.backup == file_of(chosen)
+    task = task_of(job).verify
+    assert task is not None
+    assert task.backup == file_of(chosen)
     await world.finish(job, checked(file_of(chosen)))
     await physical(world, "nightly-7", 7, schedule="nightly")  # meanwhile
     restore = await world.look("Restore", "back")
@@ -192,7 +194,7 @@ async def test_a_schedule_s_newest_good_backup_before_the_target(
 
 
 @pytest.mark.parametrize(
-    ("target", "taken"),
+    ("target", "chosen"),
     [
         ({"xid": "800"}, 2),
         ({"name": "before release"}, 6),
@@ -200,32 +202,36 @@ async def test_a_schedule_s_newest_good_backup_before_the_target(
         ({"lsn": "0/2000147"}, 1),
     ],
 )
-async def test_from_a_schedule_to_what_only_the_store_can_place(world: World, target: Object, taken: int) -> None:
-    """The Job takes one of the schedule's, or another one that lies beside them, as does one whose Backup is gone."""
+async def test_job_selects_the_backup_if_only_the_store_can_locate_the_target(
+    world: World, target: Object, chosen: int
+) -> None:
+    """The Job may select any backup in the schedule's store, including one whose Backup object was deleted."""
     await source(world)
     for hour in (2, 3):
         await physical(world, f"nightly-{hour}", hour, schedule="nightly")
     await world.make("Restore", "back", restore_of({"schedule": {"name": "nightly"}}, recoveryTarget=target))
     await world.look("Restore", "back")
     (job,) = await world.jobs("verify")
-    told = task_of(job).verify
-    assert told is not None
-    assert (told.backup, told.manifest_sha256) == ("latest", None)
-    await world.finish(job, replace(checked(file_of(taken)), warnings=("It was taken.",)))
+    task = task_of(job).verify
+    assert task is not None
+    assert (task.backup, task.manifest_sha256) == ("latest", None)
+    await world.finish(job, replace(checked(file_of(chosen)), warnings=("It was taken.",)))
     await physical(world, "nightly-7", 7, schedule="nightly")  # meanwhile
     restore = await world.look("Restore", "back")
     await hold(world, "again", restore["metadata"]["uid"])
     restore = await world.look("Restore", "back")
-    assert restore["status"]["backupName"] == file_of(taken)
+    assert restore["status"]["backupName"] == file_of(chosen)
     assert {s["name"]: s.get("message") for s in restore["status"]["steps"]}["verify"] == "It was taken."
     (job,) = await world.jobs("restore")
     recover = task_of(job).recover
     assert recover is not None
-    assert (recover.backup, recover.manifest_sha256) == (file_of(taken), SHA)
+    assert (recover.backup, recover.manifest_sha256) == (file_of(chosen), SHA)
 
 
 @pytest.mark.parametrize(("target", "reason"), [(None, None), ({"to": "latest"}, "LogicalBackup")])
-async def test_a_schedule_of_logical_backups(world: World, target: Object | None, reason: str | None) -> None:
+async def test_restore_from_a_logical_schedule_uses_the_newest_backup_and_rejects_a_target(
+    world: World, target: Object | None, reason: str | None
+) -> None:
     await source(world)
     for name in ("nightly-2", "nightly-3"):
         await physical(world, name, int(name[-1]), schedule="nightly", method="logical")
@@ -236,9 +242,9 @@ async def test_a_schedule_of_logical_backups(world: World, target: Object | None
         assert condition(restore, "Failed") == ("True", reason)
         return
     (job,) = await world.jobs("verify")
-    told = task_of(job).verify
-    assert told is not None
-    assert (told.method, told.backup) == ("logical", file_of(3))
+    task = task_of(job).verify
+    assert task is not None
+    assert (task.method, task.backup) == ("logical", file_of(3))
     await physical(world, "nightly-4", 4, schedule="nightly")  # the schedule was changed meanwhile
     await world.look("Restore", "back")
     await world.finish(job, checked(file_of(3)))
@@ -247,7 +253,7 @@ async def test_a_schedule_of_logical_backups(world: World, target: Object | None
     assert restore["status"]["backupName"] == file_of(3)
 
 
-async def test_a_cluster_that_is_deleted_meanwhile_ends_the_job(world: World) -> None:
+async def test_deleting_the_target_cluster_deletes_the_restore_job(world: World) -> None:
     await source(world)
     await physical(world, "good", 2)
     await world.make("Restore", "back", restore_of({"backup": {"name": "good"}}))
@@ -261,27 +267,27 @@ async def test_a_cluster_that_is_deleted_meanwhile_ends_the_job(world: World) ->
     await world.kube.delete("DatabaseCluster", world.namespace, "again")
     assert condition(await world.look("Restore", "back"), "Failed") == ("True", "TargetDeleted")
     left = [j for j in await world.jobs("restore") if "deletionTimestamp" not in j["metadata"]]
-    assert left == [], "it fills a volume that nobody wants"
+    assert left == [], "the Job is still restoring a volume of the deleted cluster"
 
 
-@pytest.mark.parametrize("dies_before", range(24))
-async def test_a_controller_that_dies_before_any_of_its_writes(world: World, dies_before: int) -> None:
+@pytest.mark.parametrize("crash_before", range(24))
+async def test_restore_completes_after_a_controller_crash_before_any_write(world: World, crash_before: int) -> None:
     await source(world)
     await physical(world, "good", 2)
-    made = await world.make(
+    created = await world.make(
         "Restore", "back", restore_of({"backup": {"name": "good"}}, recoveryTarget={"to": "latest"})
     )
     world.kube.changes = 0
-    world.kube.dies_before = dies_before
+    world.kube.crash_before = crash_before
     finished: set[str] = set()
     for _ in range(20):
-        with suppress(Dying):
+        with suppress(ControllerCrash):
             await world.look("Restore", "back")
-        if world.kube.dies_before is not None and world.kube.changes >= world.kube.dies_before:
-            world.kube.dies_before = None
+        if world.kube.crash_before is not None and world.kube.changes >= world.kube.crash_before:
+            world.kube.crash_before = None
             world.forget()
-        spared = world.kube.dies_before
-        world.kube.dies_before = None
+        saved_crash_point = world.kube.crash_before
+        world.kube.crash_before = None
         for purpose, result in (("verify", checked), ("restore", recovered)):
             for job in await world.jobs(purpose):
                 if not job.get("status", {}).get("conditions"):
@@ -289,11 +295,11 @@ async def test_a_controller_that_dies_before_any_of_its_writes(world: World, die
                     finished.add(purpose)
         if await world.kube.get("DatabaseCluster", world.namespace, "again") is not None:
             if await world.kube.get("Lease", world.namespace, "again") is None:
-                await hold(world, "again", made["metadata"]["uid"])
+                await hold(world, "again", created["metadata"]["uid"])
             elif not (await lease_of(world, "again")).held:
-                assert "restore" in finished, "started on nothing"
+                assert "restore" in finished, "the cluster was released before its data was restored"
                 await serve(world, "again")
-        world.kube.dies_before = spared
+        world.kube.crash_before = saved_crash_point
     restore = await world.kube.get("Restore", world.namespace, "back")
     assert restore is not None
     assert restore["status"]["phase"] == "Complete"

@@ -1,4 +1,7 @@
-"""Restores of physical backups in place, on a real API server: the cluster is stopped, and goes on with one of two."""
+"""In-place restores of physical backups, on a real API server.
+
+The cluster is stopped, and resumes with either the restored data or its previous data.
+"""
 
 from __future__ import annotations
 
@@ -25,10 +28,10 @@ from matriarch.kube.client import Object
 from matriarch.repository.spec import ClusterIdentity
 from matriarch.resources import names
 from matriarch.resources.config import KEY
-from tests.apiserver.backup_world import S3, SYSTEM, Dying, World, condition, failure
+from tests.apiserver.backup_world import S3, SYSTEM, ControllerCrash, World, condition, failure
 from tests.apiserver.backup_world import task as task_of
 from tests.apiserver.recovery_world import NEW_SYSTEM, checked, file_of, physical, recovered
-from tests.apiserver.replacing_world import INSTANCES, Orders, hear, orders_of
+from tests.apiserver.replacing_world import INSTANCES, Orders, apply_gate_config, orders_of
 
 if TYPE_CHECKING:
     from dev.servers.apiserver import ApiServer
@@ -57,8 +60,8 @@ def in_place(source: Object | None = None, **more: Any) -> Object:
     }
 
 
-async def safe(world: World, restore: Object) -> Object:
-    """The safety Backup is complete."""
+async def complete_safety_backup(world: World, restore: Object) -> Object:
+    """Complete the safety Backup, and return the reconciled Restore."""
     await complete(world, restore["status"]["safetyBackup"], 9)
     return await world.look("Restore", "back")
 
@@ -66,12 +69,12 @@ async def safe(world: World, restore: Object) -> Object:
 async def complete(world: World, name: str, hour: int) -> None:
     obj = {"kind": "Backup", "metadata": {"name": name, "namespace": world.namespace}}
     finished = f"2026-03-01T{hour:02}:10:00Z"
-    files = {"phase": "Complete", "backupName": file_of(hour), "store": S3, "finishedAt": finished}
-    await world.kube.apply_status({**obj, "status": files}, manager="matriarch-controller")
+    status = {"phase": "Complete", "backupName": file_of(hour), "store": S3, "finishedAt": finished}
+    await world.kube.apply_status({**obj, "status": status}, manager="matriarch-controller")
 
 
-async def asked(world: World, **more: Any) -> Object:
-    """A Restore that has checked its backup."""
+async def request_restore(world: World, **more: Any) -> Object:
+    """Create a Restore, and advance it past the verification of its backup."""
     await physical(world, "good", 2)
     await world.make("Restore", "back", in_place(**more))
     await world.look("Restore", "back")
@@ -79,14 +82,14 @@ async def asked(world: World, **more: Any) -> Object:
     await world.finish(job, checked(file_of(2)))
     await world.look("Restore", "back")
     await reconcile_cluster(Key("DatabaseCluster", world.namespace, "orders"), world.env)
-    await hear(world)
+    await apply_gate_config(world)
     return await world.look("Restore", "back")
 
 
-async def suspended(world: World, **spec: Any) -> Orders:
-    """A cluster that is held up, of which no Pod is left, and the Job that restores."""
+async def suspended_cluster(world: World, **spec: Any) -> Orders:
+    """Return a suspended cluster that has no Pods left and whose restore Job exists."""
     orders = await orders_of(world, **spec)
-    await safe(world, await asked(world))
+    await complete_safety_backup(world, await request_restore(world))
     assert (await orders.lease()).suspended
     await orders.reconcile(3)
     assert await orders.pods() == []
@@ -95,20 +98,22 @@ async def suspended(world: World, **spec: Any) -> Orders:
     return orders
 
 
-def same_but_later(now: LeaseState, before: LeaseState) -> bool:
-    """Everything goes on where it was; only more was written."""
-    told = [(s.epoch, s.holder, s.mode, s.voters, s.k, s.opened, s.system_identifier, s.filling) for s in (now, before)]
-    return told[0] == told[1] and now.revision > before.revision
+def same_state_at_later_revision(now: LeaseState, before: LeaseState) -> bool:
+    """Return whether the Lease has the same leadership state at a later revision."""
+    fields = [
+        (s.epoch, s.holder, s.mode, s.voters, s.k, s.opened, s.system_identifier, s.filling) for s in (now, before)
+    ]
+    return fields[0] == fields[1] and now.revision > before.revision
 
 
-async def test_summaries_that_an_agent_is_behind_are_in_the_status_and_a_figure(world: World) -> None:
+async def test_wal_summary_lag_is_reported_in_status_and_metrics(world: World) -> None:
     orders = await orders_of(world)
-    told = orders.agents.answers
-    told["orders-2"]["summaries_behind_bytes"] = 5
-    told["orders-3"]["summaries_behind_bytes"] = 1 << 30
-    world.env.ahead[0] += 60  # what moves all the time is written now and then
+    answers = orders.agents.answers
+    answers["orders-2"]["summaries_behind_bytes"] = 5
+    answers["orders-3"]["summaries_behind_bytes"] = 1 << 30
+    world.env.ahead[0] += 60  # fast-changing values are written only periodically
     await orders.reconcile()
-    await world.look_backups("orders")
+    await world.reconcile_backups("orders")
     found = await world.kube.get("DatabaseCluster", world.namespace, "orders")
     assert found is not None
     status = found["status"]
@@ -118,17 +123,17 @@ async def test_summaries_that_an_agent_is_behind_are_in_the_status_and_a_figure(
 
 
 @pytest.mark.core
-async def test_step_by_step(world: World) -> None:
+async def test_in_place_restore_step_by_step(world: World) -> None:
     orders = await orders_of(world)
     before = await orders.lease()
     assert await orders.policies() == KEEP
-    restore = await asked(world, recoveryTarget={"to": "latest"})
+    restore = await request_restore(world, recoveryTarget={"to": "latest"})
     uid = restore["metadata"]["uid"]
     assert [s["name"] for s in restore["status"]["steps"]] == STEPS
     (job,) = await world.jobs("verify")
-    told = task_of(job).verify
-    assert told is not None
-    assert (told.method, told.moment) == ("physical", RecoveryTarget(kind="latest"))
+    task = task_of(job).verify
+    assert task is not None
+    assert (task.method, task.moment) == ("physical", RecoveryTarget(kind="latest"))
     backup = await world.kube.get("Backup", world.namespace, restore["status"]["safetyBackup"])
     assert backup is not None
     assert backup["spec"] == {"cluster": "orders", "method": "physical", "target": "primary"}
@@ -137,25 +142,25 @@ async def test_step_by_step(world: World) -> None:
     assert closed is not None
     assert closed[:2] == ("False", "Restoring")
     assert "Clients are refused while Restore back" in closed[2]
-    assert await orders.lease() == before, "touched before the present data is safe"
+    assert await orders.lease() == before, "the Lease changed before the safety backup completed"
     assert await orders.pods() == list(INSTANCES)
 
-    restore = await safe(world, restore)
+    restore = await complete_safety_backup(world, restore)
     held = await orders.lease()
     assert (held.filling, held.bootstrap) == (RestoreHold(uid, epoch=held.epoch), "orders-1")
-    assert same_but_later(lease_changes.resumed(held, uid), before), "what goes on with the old data has to know it"
+    assert same_state_at_later_revision(lease_changes.resumed(held, uid), before), "the old state is needed to resume"
     assert condition(restore, "Ready") == ("False", "Stopping")
     await orders.reconcile()
-    assert orders.gone == ["orders-1"], "the voters are to be there while the primary stops"
+    assert orders.gone == ["orders-1"], "the voters must keep running while the primary stops"
     await ask_for_election(Key("Election", world.namespace, "orders"), world.env)
-    assert orders.agents.elections == [], "its primary is gone because a Restore wants it so"
+    assert orders.agents.elections == [], "a primary stopped by a Restore must not trigger an election"
     await orders.reconcile(3)
     assert await orders.pods() == []
     ready = await orders.condition("Ready")
     assert ready is not None
     assert ready[:2] == ("False", "Restoring")
     assert "Restore back" in ready[2]
-    assert await orders.policies() == KEEP, "this data is somebody's"
+    assert await orders.policies() == KEEP, "the volumes still hold user data"
 
     await world.look("Restore", "back")
     (job,) = await world.jobs("restore")
@@ -194,8 +199,8 @@ async def test_step_by_step(world: World) -> None:
     await orders.reconcile(2)
     done = await world.look("Restore", "back")
     assert condition(done, "Complete") == ("True", "Complete")
-    (said,) = (c["message"] for c in done["status"]["conditions"] if c["type"] == "Complete")
-    assert f"remain in the folder {world.namespace}/orders-{SYSTEM} of the backup stores" in said
+    (message,) = (c["message"] for c in done["status"]["conditions"] if c["type"] == "Complete")
+    assert f"remain in the folder {world.namespace}/orders-{SYSTEM} of the backup stores" in message
     assert {s["state"] for s in done["status"]["steps"]} == {"done"}
     assert done["status"]["recovered"]["systemIdentifier"] == NEW_SYSTEM
     after = await orders.lease()
@@ -207,13 +212,13 @@ async def test_step_by_step(world: World) -> None:
     assert await orders.policies() == KEEP
     await orders.reconcile(2)
     assert await orders.pods() == list(INSTANCES)
-    await world.look_backups("orders")
+    await world.reconcile_backups("orders")
     (base,) = (b for b in await world.kube.list("Backup", world.namespace) if "-base-" in b["metadata"]["name"])
     assert base["spec"]["method"] == "physical"
     assert (await orders.condition("BackupHealthy"))[0] == "False"
 
 
-async def test_replaced_data_is_said_and_confirmed(world: World) -> None:
+async def test_replaced_data_is_reported_until_its_removal_is_confirmed(world: World) -> None:
     orders = await orders_of(world)
     await orders.answer(kept=("u-1", "u-2"))
     await orders.reconcile()
@@ -225,8 +230,8 @@ async def test_replaced_data_is_said_and_confirmed(world: World) -> None:
     await orders.reconcile(2)
     assert world.kube.changes == 0, "the same status is written again and again"
 
-    note = {"metadata": {"annotations": {FORGET_REPLACED: "u-2, u-1"}}}
-    await world.kube.patch("DatabaseCluster", world.namespace, "orders", note)
+    annotation = {"metadata": {"annotations": {FORGET_REPLACED: "u-2, u-1"}}}
+    await world.kube.patch("DatabaseCluster", world.namespace, "orders", annotation)
     await orders.reconcile()
     found = await world.kube.get("ConfigMap", world.namespace, names.config("orders"))
     assert found is not None
@@ -238,7 +243,7 @@ async def test_replaced_data_is_said_and_confirmed(world: World) -> None:
 
 
 async def test_a_job_that_fails_leaves_the_cluster_as_it_was(world: World) -> None:
-    orders = await suspended(world)
+    orders = await suspended_cluster(world)
     held = await orders.lease()
     assert held.filling is not None
     before = lease_changes.resumed(held, held.filling.restore)
@@ -248,7 +253,7 @@ async def test_a_job_that_fails_leaves_the_cluster_as_it_was(world: World) -> No
     assert condition(restore, "Failed") == ("True", "ObjectCorrupt")
     assert "keeps its existing data" in restore["status"]["error"]["message"]
     await orders.reconcile()
-    assert same_but_later(await orders.lease(), before)
+    assert same_state_at_later_revision(await orders.lease(), before)
     await orders.reconcile()
     assert await orders.pods() == list(INSTANCES)
     assert await orders.policies() == KEEP
@@ -259,24 +264,24 @@ async def test_a_job_that_fails_leaves_the_cluster_as_it_was(world: World) -> No
     assert ready[:2] == ("True", "AllInstancesReady"), ready
 
 
-async def test_a_restore_that_is_deleted_lets_the_cluster_go_on(world: World) -> None:
-    orders = await suspended(world)
+async def test_deleting_the_restore_resumes_the_cluster(world: World) -> None:
+    orders = await suspended_cluster(world)
     held = await orders.lease()
     assert held.filling is not None
     await world.kube.delete("Restore", world.namespace, "back")
     await orders.reconcile(2)
-    assert same_but_later(await orders.lease(), lease_changes.resumed(held, held.filling.restore))
+    assert same_state_at_later_revision(await orders.lease(), lease_changes.resumed(held, held.filling.restore))
     assert await orders.pods() == list(INSTANCES)
     assert await orders.policies() == KEEP
 
 
-async def test_a_spec_that_is_refused_keeps_nobody_from_going_on(world: World) -> None:
-    """Under a wrong spec Pods stay as they are; without this the agents in them would never start PostgreSQL again."""
+async def test_invalid_spec_does_not_prevent_the_cluster_from_resuming(world: World) -> None:
+    """An invalid spec leaves Pods unchanged. Unless the hold is released, their agents never restart PostgreSQL."""
     orders = await orders_of(world)
-    await safe(world, await asked(world))
+    await complete_safety_backup(world, await request_restore(world))
     assert (await orders.lease()).suspended
-    smaller = {"spec": {"parameters": {"shared_buffers": "a lot"}}}
-    await world.kube.patch("DatabaseCluster", world.namespace, "orders", smaller)
+    invalid = {"spec": {"parameters": {"shared_buffers": "a lot"}}}
+    await world.kube.patch("DatabaseCluster", world.namespace, "orders", invalid)
     await world.kube.delete("Restore", world.namespace, "back")
     await orders.reconcile(2)
     stalled = await orders.condition("Stalled")
@@ -286,8 +291,8 @@ async def test_a_spec_that_is_refused_keeps_nobody_from_going_on(world: World) -
     assert await orders.pods() == list(INSTANCES)
 
 
-async def test_once_the_new_data_counts_deleting_the_restore_takes_nothing_back(world: World) -> None:
-    orders = await suspended(world)
+async def test_deleting_the_restore_after_its_job_succeeded_keeps_the_new_data(world: World) -> None:
+    orders = await suspended_cluster(world)
     (job,) = await world.jobs("restore")
     await world.finish(job, recovered(file_of(2)))
     await world.look("Restore", "back")
@@ -299,11 +304,11 @@ async def test_once_the_new_data_counts_deleting_the_restore_takes_nothing_back(
     assert (await orders.lease()).system_identifier == NEW_SYSTEM
 
 
-async def test_no_room_is_found_while_the_cluster_still_serves(world: World) -> None:
+async def test_free_space_is_checked_while_the_cluster_is_still_running(world: World) -> None:
     orders = await orders_of(world)
     await orders.answer(free=200_000_000)  # the backup has 300 million bytes
     before = await orders.lease_object()
-    restore = await safe(world, await asked(world))
+    restore = await complete_safety_backup(world, await request_restore(world))
     assert condition(restore, "Failed") == ("True", "NoRoom")
     assert "spec.storage.size" in restore["status"]["error"]["message"]
     assert await orders.lease_object() == before
@@ -312,14 +317,14 @@ async def test_no_room_is_found_while_the_cluster_still_serves(world: World) -> 
 
 
 @pytest.mark.parametrize(
-    ("cluster", "restore", "reason", "says"),
+    ("cluster", "restore", "reason", "message"),
     [
         pytest.param({"backup": None}, {}, "NoStore", "only after a safety backup", id="no store"),
         pytest.param({}, {"recoveryTarget": {"time": "2026-06-31T00:00:00Z"}}, "InvalidTarget", "", id="no such day"),
     ],
 )
-async def test_refused_before_anything_is_made(
-    world: World, cluster: Object, restore: Object, reason: str, says: str
+async def test_invalid_restore_is_rejected_before_anything_is_created(
+    world: World, cluster: Object, restore: Object, reason: str, message: str
 ) -> None:
     orders = await orders_of(world, **cluster)
     before = await orders.lease_object()
@@ -327,7 +332,7 @@ async def test_refused_before_anything_is_made(
     await world.make("Restore", "back", in_place(**restore))
     found = await world.look("Restore", "back")
     assert condition(found, "Failed") == ("True", reason)
-    assert says in found["status"]["error"]["message"]
+    assert message in found["status"]["error"]["message"]
     assert [await world.jobs(purpose) for purpose in ("verify", "restore")] == [[], []]
     assert await orders.lease_object() == before
 
@@ -352,7 +357,7 @@ async def test_another_major_version_is_refused(world: World, *, recorded: bool)
     assert await orders.lease_object() == before
 
 
-async def test_a_replica_cluster_has_its_source_s_data(world: World) -> None:
+async def test_in_place_restore_of_a_replica_cluster_is_rejected(world: World) -> None:
     host = {"enabled": True, "source": {"host": "primary.example.com", "secret": {"name": "source"}}}
     await world.cluster(replica=host)
     await world.credentials()
@@ -365,15 +370,15 @@ async def test_a_replica_cluster_has_its_source_s_data(world: World) -> None:
     assert [await world.jobs(purpose) for purpose in ("verify", "restore")] == [[], []]
 
 
-async def test_without_a_store_if_no_safety_backup_is_wanted(world: World) -> None:
-    """Nor does such a cluster have to be ready: this is for what cannot be backed up any more."""
+async def test_no_store_is_needed_if_the_safety_backup_is_skipped(world: World) -> None:
+    """The cluster need not be ready either: the option exists for clusters that can no longer be backed up."""
     orders = await orders_of(world, backup=None)
     orders.agents.answers = {}
     await orders.reconcile()
     available = await orders.condition("Available")
     assert available is not None
     assert available[0] == "False"
-    restore = await asked(world, inPlace={"skipSafetyBackup": True})
+    restore = await request_restore(world, inPlace={"skipSafetyBackup": True})
     assert await world.kube.get("Backup", world.namespace, f"orders-before-{restore['metadata']['uid'][:8]}") is None
     assert [b["metadata"]["name"] for b in await world.kube.list("Backup", world.namespace)] == ["good"]
     assert (await orders.lease()).suspended
@@ -383,8 +388,8 @@ async def test_without_a_store_if_no_safety_backup_is_wanted(world: World) -> No
     assert len(await world.jobs("restore")) == 1
 
 
-async def test_a_backup_that_is_not_complete_yet_is_waited_for(world: World) -> None:
-    """Only a complete one shows that it is physical, and needs no safety backup."""
+async def test_restore_waits_for_an_incomplete_backup(world: World) -> None:
+    """Only a complete Backup is known to be physical, which skipping the safety backup requires."""
     await orders_of(world)
     await world.make("Backup", "good", {"cluster": "orders", "method": "physical"})
     await world.make("Restore", "back", in_place(inPlace={"skipSafetyBackup": True}))
@@ -403,8 +408,8 @@ async def test_logical_backups_replace_nothing_without_a_safety_backup(world: Wo
     assert condition(await world.look("Restore", "back"), "Failed") == ("True", "SafetyBackupNeeded")
 
 
-async def test_the_check_is_made_by_the_image_that_will_read_the_data(world: World) -> None:
-    """The backup's own cluster may have another one."""
+async def test_verify_job_uses_the_image_of_the_target_cluster(world: World) -> None:
+    """The source cluster may use a different image."""
     await orders_of(world, image="example.com/orders:1")
     spec = {"version": "17", "instances": 1, "storage": {"size": "1Gi"}, "image": "example.com/other:1"}
     await world.make("DatabaseCluster", "other", spec)
@@ -417,8 +422,10 @@ async def test_the_check_is_made_by_the_image_that_will_read_the_data(world: Wor
 
 
 @pytest.mark.parametrize("policy", ["Retain", "Delete"])
-async def test_a_cluster_that_is_deleted_while_it_is_held_up(world: World, policy: str) -> None:
-    orders = await suspended(world, deletionPolicy=policy)
+async def test_deleting_a_suspended_cluster_fails_the_restore_and_follows_the_deletion_policy(
+    world: World, policy: str
+) -> None:
+    orders = await suspended_cluster(world, deletionPolicy=policy)
     held = await orders.lease()
     assert held.filling is not None
     await world.kube.delete("DatabaseCluster", world.namespace, "orders")
@@ -427,39 +434,39 @@ async def test_a_cluster_that_is_deleted_while_it_is_held_up(world: World, polic
     assert [j for j in await world.jobs("restore") if "deletionTimestamp" not in j["metadata"]] == []
     await orders.reconcile(2)
     claims = await world.kube.list("PersistentVolumeClaim", world.namespace, names.selector("orders"))
-    going = sorted(c["metadata"]["name"] for c in claims if "deletionTimestamp" in c["metadata"])
+    terminating = sorted(c["metadata"]["name"] for c in claims if "deletionTimestamp" in c["metadata"])
     if policy == "Delete":
-        assert going == sorted(c["metadata"]["name"] for c in claims)
+        assert terminating == sorted(c["metadata"]["name"] for c in claims)
         return
-    assert going == []
+    assert terminating == []
     assert await orders.lease() == held
     assert await orders.policies() == KEEP
-    # The same name again takes the volumes over, and nobody fills them any more.
+    # A new cluster with the same name adopts the volumes, which no Restore holds any longer.
     spec = {"version": "17", "instances": 3, "storage": {"size": "20Gi"}, "backup": {"stores": [S3]}}
     await world.make("DatabaseCluster", "orders", spec)
     await orders.reconcile(3)
-    assert same_but_later(await orders.lease(), lease_changes.resumed(held, held.filling.restore))
+    assert same_state_at_later_revision(await orders.lease(), lease_changes.resumed(held, held.filling.restore))
     assert await orders.pods() == list(INSTANCES)
 
 
-@pytest.mark.parametrize("dies_before", range(30))
-async def test_a_controller_that_dies_before_any_of_its_writes(world: World, dies_before: int) -> None:
-    """Both reconcilers die with it; what is replaced is replaced once, and only by a Job that ended well."""
+@pytest.mark.parametrize("crash_before", range(30))
+async def test_restore_completes_after_a_controller_crash_before_any_write(world: World, crash_before: int) -> None:
+    """The crash affects both reconcilers. The data is replaced once, and only by a successful Job."""
     orders = await orders_of(world)
     await physical(world, "good", 2)
     await world.make("Restore", "back", in_place(recoveryTarget={"to": "latest"}))
     world.kube.changes = 0
-    world.kube.dies_before = dies_before
+    world.kube.crash_before = crash_before
     restored = False
     for _ in range(24):
-        with suppress(Dying):
+        with suppress(ControllerCrash):
             await world.look("Restore", "back")
             await orders.reconcile()
-        if world.kube.dies_before is not None and world.kube.changes >= world.kube.dies_before:
-            world.kube.dies_before = None
+        if world.kube.crash_before is not None and world.kube.changes >= world.kube.crash_before:
+            world.kube.crash_before = None
             world.forget()
-        spared = world.kube.dies_before
-        world.kube.dies_before = None
+        saved_crash_point = world.kube.crash_before
+        world.kube.crash_before = None
         restore = await world.kube.get("Restore", world.namespace, "back")
         assert restore is not None
         if (restore.get("status") or {}).get("phase") == "Complete":
@@ -467,7 +474,7 @@ async def test_a_controller_that_dies_before_any_of_its_writes(world: World, die
         for purpose, result in (("verify", checked), ("restore", recovered)):
             for job in await world.jobs(purpose):
                 if not job.get("status", {}).get("conditions"):
-                    assert purpose == "verify" or await orders.pods() == [], "two at one volume"
+                    assert purpose == "verify" or await orders.pods() == [], "the Job and an instance share a volume"
                     await world.finish(job, result(file_of(2)))
                     restored = restored or purpose == "restore"
         name = (restore.get("status") or {}).get("safetyBackup")
@@ -475,12 +482,12 @@ async def test_a_controller_that_dies_before_any_of_its_writes(world: World, die
             await complete(world, name, 9)
         state = await orders.lease()
         if state.filling is not None and state.filling.done and "orders-1" in await orders.pods():
-            assert restored, "lifted before anything was there"
+            assert restored, "the hold was released before the data was restored"
             await orders.bootstrap(NEW_SYSTEM)
         if state.filling is None:
             await orders.start()
             await orders.answer()
-        world.kube.dies_before = spared
+        world.kube.crash_before = saved_crash_point
     restore = await world.kube.get("Restore", world.namespace, "back")
     assert restore is not None
     assert restore["status"]["phase"] == "Complete"
@@ -488,20 +495,20 @@ async def test_a_controller_that_dies_before_any_of_its_writes(world: World, die
     assert len(await world.jobs("restore")) == 1
 
 
-async def test_asked_for_by_the_command_line(world: World, api_server: ApiServer) -> None:
+async def test_command_line_creates_an_in_place_restore(world: World, api_server: ApiServer) -> None:
     await orders_of(world)
     await physical(world, "good", 2)
     command = "restore orders --from good --in-place --wal-archive --target-time 2026-03-01T04:00:00Z"
     command += f" --skip-safety-backup --yes --no-wait --namespace {world.namespace}"
-    done = await asyncio.create_subprocess_exec(
+    process = await asyncio.create_subprocess_exec(
         sys.executable, "-m", "matriarch.cli.main", *command.split(),
         env={**os.environ, "PYTHONPATH": "operator", "KUBECONFIG": str(api_server.kubeconfig)},
         stdout=asyncio.subprocess.PIPE, stderr=asyncio.subprocess.PIPE,
     )  # fmt: skip
-    said, problem = await done.communicate()
-    assert done.returncode == 0, problem
-    made = await world.look("Restore", said.decode().strip())
-    assert made["spec"]["inPlace"] == {"confirm": "orders", "skipSafetyBackup": True}
-    assert made["spec"]["recoveryTarget"] == {"time": "2026-03-01T04:00:00Z"}
-    assert [s["name"] for s in made["status"]["steps"]] == STEPS
+    stdout, stderr = await process.communicate()
+    assert process.returncode == 0, stderr
+    restore = await world.look("Restore", stdout.decode().strip())
+    assert restore["spec"]["inPlace"] == {"confirm": "orders", "skipSafetyBackup": True}
+    assert restore["spec"]["recoveryTarget"] == {"time": "2026-03-01T04:00:00Z"}
+    assert [s["name"] for s in restore["status"]["steps"]] == STEPS
     assert len(await world.jobs("verify")) == 1

@@ -1,4 +1,7 @@
-"""Restores to a moment ago on a real API server: the source is asked to archive it, and not for long if it is lost."""
+"""Point-in-time recovery to a recent target, on a real API server.
+
+The source is asked to archive its current WAL first. The wait for an unreachable source is limited.
+"""
 
 from __future__ import annotations
 
@@ -14,29 +17,29 @@ from tests.apiserver.recovery_world import checked, file_of, hold, physical, res
 from tests.apiserver.replacing_world import orders_of
 
 
-async def test_to_a_moment_ago_the_source_says_what_has_to_be_archived(world: World) -> None:
+async def test_source_reports_the_wal_position_needed_for_a_recent_target_time(world: World) -> None:
     orders = await orders_of(world, backup={"stores": [S3], "walArchive": {"store": S3["name"]}})
     await physical(world, "good", 2)
-    moment = world.env.now()
-    spec = restore_of({"backup": {"name": "good"}}, recoveryTarget={"time": moment.isoformat()})
+    target_time = world.env.now()
+    spec = restore_of({"backup": {"name": "good"}}, recoveryTarget={"time": target_time.isoformat()})
     await world.make("Restore", "back", spec)
     restore = await world.look("Restore", "back")
     assert condition(restore, "Ready") == ("False", "WaitingForWal")
     assert await world.jobs("verify") == []
 
     world.env.ahead[0] += 10
-    assert condition(await world.look("Restore", "back"), "Ready") == ("False", "WaitingForWal"), "nobody answers"
-    orders.agents.segment = {"at": moment.timestamp() + 1, "timeline": 2, "lsn": "0/4000000"}
+    assert condition(await world.look("Restore", "back"), "Ready") == ("False", "WaitingForWal"), "no agent reply"
+    orders.agents.segment = {"at": target_time.timestamp() + 1, "timeline": 2, "lsn": "0/4000000"}
     assert condition(await world.look("Restore", "back"), "Ready") == ("False", "WaitingForWal"), "its clock is behind"
-    orders.agents.segment = {"at": moment.timestamp() + 9, "timeline": 2, "lsn": "0/5000000"}
+    orders.agents.segment = {"at": target_time.timestamp() + 9, "timeline": 2, "lsn": "0/5000000"}
     restore = await world.look("Restore", "back")
     assert restore["status"]["sourceWal"] == {"timeline": 2, "lsn": "0/5000000"}
     (job,) = await world.jobs("verify")
-    told = task_of(job).verify
-    assert told is not None
-    assert told.written == WalPoint(timeline=2, lsn="0/5000000")
+    task = task_of(job).verify
+    assert task is not None
+    assert task.written == WalPoint(timeline=2, lsn="0/5000000")
 
-    orders.agents.segment = None  # it is said once, and counts for the recovery too
+    orders.agents.segment = None  # the position is reported once, and reused by the restore Job
     await world.finish(job, checked(file_of(2)))
     await world.look("Restore", "back")
     await hold(world, "again", restore["metadata"]["uid"])
@@ -44,47 +47,47 @@ async def test_to_a_moment_ago_the_source_says_what_has_to_be_archived(world: Wo
     (job,) = await world.jobs("restore")
     recover = task_of(job).recover
     assert recover is not None
-    assert recover.written == told.written
+    assert recover.written == task.written
 
 
-async def test_a_source_that_is_lost_is_not_waited_for_long(world: World) -> None:
+async def test_restore_to_an_older_time_does_not_wait_for_an_unreachable_source(world: World) -> None:
     await orders_of(world, backup={"stores": [S3], "walArchive": {"store": S3["name"]}})
     await physical(world, "good", 2)
-    moment = world.env.now() - timedelta(minutes=3)
-    spec = restore_of({"backup": {"name": "good"}}, recoveryTarget={"time": moment.isoformat()})
+    target_time = world.env.now() - timedelta(minutes=3)
+    spec = restore_of({"backup": {"name": "good"}}, recoveryTarget={"time": target_time.isoformat()})
     await world.make("Restore", "back", spec)
     await world.look("Restore", "back")
     (job,) = await world.jobs("verify")
-    told = task_of(job).verify
-    assert told is not None
-    assert told.written is None
+    task = task_of(job).verify
+    assert task is not None
+    assert task.written is None
 
 
 @pytest.mark.parametrize(
     "target", [{"name": "before"}, {"xid": "801"}, {"lsn": "0/4000100"}, {"to": "latest"}], ids=lambda t: next(iter(t))
 )
-async def test_what_was_there_a_moment_ago_is_archived_first(world: World, target: Object) -> None:
-    """A restore point, a mistake, a Restore at once: the segment would be closed up to 45 s later."""
+async def test_current_wal_is_archived_before_the_restore(world: World, target: Object) -> None:
+    """A Restore may directly follow a restore point or a mistake, and the segment could stay open for 45 s."""
     orders = await orders_of(world, backup={"stores": [S3], "walArchive": {"store": S3["name"]}})
     await physical(world, "good", 2)
     await world.make("Restore", "back", restore_of({"backup": {"name": "good"}}, recoveryTarget=target))
-    assert condition(await world.look("Restore", "back"), "Ready") == ("False", "WaitingForWal"), "nobody answers"
+    assert condition(await world.look("Restore", "back"), "Ready") == ("False", "WaitingForWal"), "no agent reply"
     assert await world.jobs("verify") == []
     orders.agents.segment = {"at": world.env.now().timestamp(), "timeline": 2, "lsn": "0/5000000"}
     await world.look("Restore", "back")
     (job,) = await world.jobs("verify")
-    told = task_of(job).verify
-    assert told is not None
-    assert told.written == WalPoint(timeline=2, lsn="0/5000000")
+    task = task_of(job).verify
+    assert task is not None
+    assert task.written == WalPoint(timeline=2, lsn="0/5000000")
 
 
-async def test_a_source_that_is_lost_holds_up_nobody_who_wants_the_newest(world: World) -> None:
+async def test_unreachable_source_does_not_block_a_restore_to_latest(world: World) -> None:
     await orders_of(world, backup={"stores": [S3], "walArchive": {"store": S3["name"]}})
     await physical(world, "good", 2)
     await world.make("Restore", "back", restore_of({"backup": {"name": "good"}}, recoveryTarget={"to": "latest"}))
     world.env.ahead[0] += 20
     await world.look("Restore", "back")
     (job,) = await world.jobs("verify")
-    told = task_of(job).verify
-    assert told is not None
-    assert told.written is None
+    task = task_of(job).verify
+    assert task is not None
+    assert task.written is None

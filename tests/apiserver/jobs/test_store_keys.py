@@ -1,4 +1,4 @@
-"""Stores with keys of their own, on a real API server: each Job has its store's key and no other's."""
+"""Per-store encryption keys, on a real API server: each Job mounts only the key of its own store."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from tests.apiserver.backup_world import KEY_TEXT, S3, World, backup_result, con
 NEAR: Object = S3 | {"name": "near"}
 FAR: Object = {"name": "far", "s3": S3["s3"] | {"bucket": "far-away"}, "encryption": {"keySecret": {"name": "far-key"}}}
 FAR_KEY = "ICEiIyQlJicoKSorLC0uLzAxMjM0NTY3ODk6Ozw9Pj8="
-MADE = "orders-backup-key"
+GENERATED_KEY = "orders-backup-key"
 
 
 def keys_of(job: Object) -> list[str]:
@@ -31,31 +31,34 @@ async def two_stores(world: World) -> None:
 async def backed_up(world: World, name: str, store: str) -> tuple[Object, Object]:
     """A complete Backup, and its Job."""
     await world.make("Backup", name, {"cluster": "orders", "store": store})
-    begun = await world.look("Backup", name)
+    started = await world.look("Backup", name)
     job = next(j for j in await world.jobs("backup") if j["metadata"]["ownerReferences"][0]["name"] == name)
-    await world.finish(job, backup_result(begun["status"]["backupName"]))
+    await world.finish(job, backup_result(started["status"]["backupName"]))
     return await world.look("Backup", name), job
 
 
 async def cluster_of(world: World) -> Object:
-    await world.look_backups("orders")
+    await world.reconcile_backups("orders")
     found = await world.kube.get("DatabaseCluster", world.namespace, "orders")
     assert found is not None
     return found
 
 
-async def test_each_store_s_jobs_have_its_key_and_the_backup_remembers_it(world: World) -> None:
+async def test_jobs_mount_the_key_of_their_store_and_the_backup_records_it(world: World) -> None:
     await two_stores(world)
     near, near_job = await backed_up(world, "near-1", "near")
     far, far_job = await backed_up(world, "far-1", "far")
-    assert (keys_of(near_job), keys_of(far_job)) == ([MADE], ["far-key"])
-    assert (near["status"]["keySecret"]["name"], far["status"]["keySecret"]["name"]) == (MADE, "far-key")
-    assert "encryption" not in far["status"]["store"], "what was used is in keySecret"
+    assert (keys_of(near_job), keys_of(far_job)) == ([GENERATED_KEY], ["far-key"])
+    assert (near["status"]["keySecret"]["name"], far["status"]["keySecret"]["name"]) == (GENERATED_KEY, "far-key")
+    assert "encryption" not in far["status"]["store"], "the key is recorded in keySecret only"
     await cluster_of(world)
     by_store = {str(task(j).store.s3): keys_of(j) for j in await world.jobs("tend")}
-    assert {("far-away" in store, *keys) for store, keys in by_store.items()} == {(True, "far-key"), (False, MADE)}
+    assert {("far-away" in store, *keys) for store, keys in by_store.items()} == {
+        (True, "far-key"),
+        (False, GENERATED_KEY),
+    }
 
-    for backup, key in (("near-1", MADE), ("far-1", "far-key")):
+    for backup, key in (("near-1", GENERATED_KEY), ("far-1", "far-key")):
         source = {"source": {"backup": {"name": backup}}, "target": {"cluster": f"from-{backup}"}}
         await world.make("Restore", f"of-{backup}", source)
         await world.look("Restore", f"of-{backup}")
@@ -63,7 +66,7 @@ async def test_each_store_s_jobs_have_its_key_and_the_backup_remembers_it(world:
         assert [keys_of(j) for j in jobs] == [[key]]
 
 
-async def test_the_status_says_which_store_has_which_key(world: World) -> None:
+async def test_status_reports_the_key_of_each_store(world: World) -> None:
     await two_stores(world)
     await backed_up(world, "near-1", "near")
     await backed_up(world, "far-1", "far")
@@ -72,16 +75,16 @@ async def test_the_status_says_which_store_has_which_key(world: World) -> None:
     found = cluster["status"]["backup"]
     ids = {store["name"]: store["keyId"] for store in found["stores"]}
     assert ids["near"] == found["keyId"] != ids["far"]
-    said = {c["type"]: c.get("message") for c in cluster["status"]["conditions"]}
-    assert said["BackupsEncrypted"] == (
-        f"Backups are encrypted, in store near with Secret {MADE}; in store far with Secret far-key."
+    messages = {c["type"]: c.get("message") for c in cluster["status"]["conditions"]}
+    assert messages["BackupsEncrypted"] == (
+        f"Backups are encrypted, in store near with Secret {GENERATED_KEY}; in store far with Secret far-key."
     )
-    assert said["BackupKeySaved"].startswith(
-        f"Backups in store near can be decrypted only with the key in Secret {MADE},"
+    assert messages["BackupKeySaved"].startswith(
+        f"Backups in store near can be decrypted only with the key in Secret {GENERATED_KEY},"
     )
 
 
-async def test_a_lost_key_holds_up_its_store_alone(world: World) -> None:
+async def test_lost_key_blocks_only_its_own_store(world: World) -> None:
     await two_stores(world)
     await backed_up(world, "far-1", "far")
     await world.kube.delete("Secret", world.namespace, "far-key")
@@ -93,7 +96,7 @@ async def test_a_lost_key_holds_up_its_store_alone(world: World) -> None:
     assert condition(cluster, "BackupKeysPresent") == ("False", "KeyGone")
 
 
-async def test_another_key_later_is_for_later_backups(world: World) -> None:
+async def test_changed_key_applies_only_to_later_backups(world: World) -> None:
     await two_stores(world)
     await backed_up(world, "far-1", "far")
     await world.make("Secret", "newer", stringData={"key": KEY_TEXT})
@@ -109,7 +112,7 @@ async def test_another_key_later_is_for_later_backups(world: World) -> None:
     assert keys_of(check) == ["far-key"]
     await cluster_of(world)
     others = {backup_key_id(FAR_KEY): 1}
-    for look in [j for j in await world.jobs("tend") if not j["status"].get("conditions")]:
+    for maintenance_job in [j for j in await world.jobs("tend") if not j["status"].get("conditions")]:
         result = Result(
             ok=True,
             task="tend",
@@ -117,30 +120,30 @@ async def test_another_key_later_is_for_later_backups(world: World) -> None:
             message="Done.",
             tend=MaintenanceResult(backups=1, head=None, other_keys=others),
         )
-        await world.finish(look, result)
+        await world.finish(maintenance_job, result)
     cluster = await cluster_of(world)
     (far,) = cluster["status"]["backup"]["stores"]
     assert far["otherKeys"] == [{"keyId": backup_key_id(FAR_KEY), "backups": 1}]
     assert condition(cluster, "BackupKeysPresent") is None, "its Secret is still there"
 
 
-@pytest.mark.parametrize("made_is_of", ["near", "far"])
-async def test_the_operator_s_key_is_made_before_any_backup_whichever_store_has_it(
-    world: World, made_is_of: str
+@pytest.mark.parametrize("store_with_generated_key", ["near", "far"])
+async def test_key_is_generated_before_the_first_backup_whichever_store_uses_it(
+    world: World, store_with_generated_key: str
 ) -> None:
-    """So that a person can keep a copy in time."""
+    """This gives the administrator time to save a copy."""
     await world.make("Secret", "mine", stringData={"key": KEY_TEXT})
-    other = {"keySecret": {"name": MADE}}
+    other = {"keySecret": {"name": GENERATED_KEY}}
     mine = {"keySecret": {"name": "mine"}}
     stores = [NEAR | {"encryption": mine}, FAR | {"encryption": mine}]
-    stores[made_is_of == "far"]["encryption"] = other
+    stores[store_with_generated_key == "far"]["encryption"] = other
     await world.cluster(stores=stores)
     assert condition(await cluster_of(world), "BackupKeySaved") == ("False", "NotSaved")
-    assert await world.kube.get("Secret", world.namespace, MADE) is not None
+    assert await world.kube.get("Secret", world.namespace, GENERATED_KEY) is not None
 
 
-async def test_a_key_that_only_writes_for_one_store(world: World) -> None:
-    """Nobody here can read what lies far away; the other store stays readable."""
+async def test_one_store_can_use_a_write_only_public_key(world: World) -> None:
+    """The cluster cannot decrypt backups in the remote store. The other store stays readable."""
     await world.credentials()
     public = "x25519-public:3p7bfXt9wbTTW2HC7OQ1Nz+DQ8hbeGdNrfx+FG+IK08="
     await world.make("Secret", "far-key", stringData={"key": public})
@@ -149,12 +152,14 @@ async def test_a_key_that_only_writes_for_one_store(world: World) -> None:
     assert keys_of(job) == ["far-key"]
     assert far["status"]["phase"] == "Complete"
     near, job = await backed_up(world, "near-1", "near")
-    assert keys_of(job) == [MADE]
+    assert keys_of(job) == [GENERATED_KEY]
     assert near["status"]["phase"] == "Complete"
 
 
 @pytest.mark.parametrize("switched", [False, True], ids=["replaced in its Secret", "kept in an earlier Secret"])
-async def test_a_passphrase(world: World, monkeypatch: pytest.MonkeyPatch, *, switched: bool) -> None:
+async def test_passphrase_is_reported_as_weak_and_its_replacement_is_detected(
+    world: World, monkeypatch: pytest.MonkeyPatch, *, switched: bool
+) -> None:
     monkeypatch.delattr("matriarch.repository.crypto.passphrase.Scrypt")  # The controller must never derive a key.
     await world.credentials()
     await world.make("Secret", "far-key", stringData={"key": "passphrase:your-key"})

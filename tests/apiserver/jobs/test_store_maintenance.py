@@ -1,4 +1,4 @@
-"""Stores that are tended to by Jobs, on a real API server: when, as whom, what the status says, and what is lost."""
+"""Store maintenance Jobs on a real API server: their timing, credentials and status, and detection of data loss."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from matriarch.decide.objects import parse_time
 from matriarch.jobs.result import GapResult, MaintenanceResult, Result, WalResult
 from matriarch.kube.client import Object
 from matriarch.repository.spec import KnownManifest
-from tests.apiserver.backup_world import S3, SHA, Dying, World, backup_result, condition, task
+from tests.apiserver.backup_world import S3, SHA, ControllerCrash, World, backup_result, condition, task
 
 HOUR = 3600.0
 DAY = 86_400.0
@@ -36,10 +36,10 @@ async def backed_up(world: World, name: str) -> Object:
     return await world.look("Backup", name)
 
 
-async def look(world: World) -> tuple[Object, Object]:
-    """The cluster, and its store's status."""
-    await world.look_backups("orders")
-    await world.look_backups("orders")  # the status that was just written is what is decided from
+async def reconcile_store(world: World) -> tuple[Object, Object]:
+    """Reconcile the cluster's backups, and return the cluster and the status of its store."""
+    await world.reconcile_backups("orders")
+    await world.reconcile_backups("orders")  # the second pass acts on the status that the first one wrote
     cluster = await world.kube.get("DatabaseCluster", world.namespace, "orders")
     assert cluster is not None
     return cluster, (cluster["status"]["backup"].get("stores") or [{}])[0]
@@ -53,167 +53,185 @@ def wal(**more: Any) -> WalResult:
     })  # fmt: skip
 
 
-def found(**more: Any) -> Result:
-    told: dict[str, Any] = {"backups": 1, "head": KnownManifest(id="abc", sha256=SHA, sequence=1), "wal": wal(), **more}
-    return Result(ok=True, task="tend", reason=Reason.COMPLETED, message="Done.", tend=MaintenanceResult(**told))
+def maintenance_result(**more: Any) -> Result:
+    fields: dict[str, Any] = {
+        "backups": 1,
+        "head": KnownManifest(id="abc", sha256=SHA, sequence=1),
+        "wal": wal(),
+        **more,
+    }
+    return Result(ok=True, task="tend", reason=Reason.COMPLETED, message="Done.", tend=MaintenanceResult(**fields))
 
 
 @pytest.mark.core
-async def test_a_job_after_a_backup_that_alone_may_delete_and_comes_back_for_what_it_marked(world: World) -> None:
+async def test_job_runs_after_a_backup_with_delete_credentials_and_later_deletes_marked_wal(world: World) -> None:
     backup = await archived(world, recoveryWindowDays=7)
-    cluster, store = await look(world)
+    cluster, store = await reconcile_store(world)
     (job,) = await world.jobs("tend")
     assert condition(cluster, "WalExpiry") == ("Unknown", "NotYetRun")
-    told = task(job)
-    assert told.tend is not None
-    assert (told.tend.wal, told.tend.window_days, told.tend.delete, told.tend.sweep) == (True, 7, True, True)
-    assert [b.sha256 for b in told.tend.expected.backups] == [backup["status"]["manifestSha256"]]
+    job_task = task(job)
+    assert job_task.tend is not None
+    assert (job_task.tend.wal, job_task.tend.window_days, job_task.tend.delete, job_task.tend.sweep) == (
+        True,
+        7,
+        True,
+        True,
+    )
+    assert [b.sha256 for b in job_task.tend.expected.backups] == [backup["status"]["manifestSha256"]]
     pod = job["spec"]["template"]["spec"]
     assert pod["containers"][0]["command"] == ["python", "-m", "matriarch.archive.tend"]
     sources = [s["secret"]["name"] for v in pod["volumes"] if v["name"] == "store" for s in v["projected"]["sources"]]
     assert sources == ["s3-delete"]
     assert pod["automountServiceAccountToken"] is False or "serviceAccountName" in pod
-    (of_backup,) = await world.jobs("backup")
-    assert "s3-delete" not in str(of_backup), "the backup's own pod never sees it"
-    backup_task = task(of_backup).backup
+    (backup_job,) = await world.jobs("backup")
+    assert "s3-delete" not in str(backup_job), "the backup Pod must not get the delete credentials"
+    backup_task = task(backup_job).backup
     assert backup_task is not None
     assert not backup_task.sweep
 
-    again = world.env.now().timestamp() + HOUR
-    at = f"{world.env.now().fromtimestamp(again, world.env.now().tzinfo):%Y-%m-%dT%H:%M:%S.000Z}"
-    await world.finish(job, found(wal=wal(again=at)))
-    cluster, store = await look(world)
+    next_run = world.env.now().timestamp() + HOUR
+    at = f"{world.env.now().fromtimestamp(next_run, world.env.now().tzinfo):%Y-%m-%dT%H:%M:%S.000Z}"
+    await world.finish(job, maintenance_result(wal=wal(again=at)))
+    cluster, store = await reconcile_store(world)
     assert (store["sequence"], store["newestSegment"], store["backups"]) == (1, SEGMENT, 1)
     assert (store["wal"]["goingFiles"], store["wal"]["keptFor"]) == (7, "backup abc")
     assert condition(cluster, "StoreIntact") == ("True", "Intact")
     assert condition(cluster, "WalExpiry") == ("True", "Expiring")
     assert len(await world.jobs("tend")) == 1
     world.env.ahead[0] += HOUR + 2
-    await look(world)
+    await reconcile_store(world)
     second = next(j for j in await world.jobs("tend") if j["metadata"]["name"] != job["metadata"]["name"])
-    told = task(second)
-    assert told.tend is not None
-    assert told.tend.expected.head == KnownManifest(id="abc", sha256=SHA, sequence=1)
-    assert told.tend.expected.wal == SEGMENT
-    await world.finish(second, found(wal=wal(step="Delete", going=0, deleted=7, deleted_bytes=700)))
-    _, store = await look(world)
+    job_task = task(second)
+    assert job_task.tend is not None
+    assert job_task.tend.expected.head == KnownManifest(id="abc", sha256=SHA, sequence=1)
+    assert job_task.tend.expected.wal == SEGMENT
+    await world.finish(second, maintenance_result(wal=wal(step="Delete", going=0, deleted=7, deleted_bytes=700)))
+    _, store = await reconcile_store(world)
     assert (store["wal"]["deletedFiles"], store["wal"]["goingFiles"]) == (7, 0)
-    await look(world)
+    await reconcile_store(world)
     assert len(await world.jobs("tend")) == 2
     world.env.ahead[0] += DAY
-    await look(world)
+    await reconcile_store(world)
     assert len(await world.jobs("tend")) == 3, "daily"
 
 
-async def test_by_hand_nothing_is_deleted_and_without_an_archive_only_compared(world: World) -> None:
+async def test_manual_expiry_deletes_nothing(world: World) -> None:
     await archived(world, expiry="Manual")
-    await look(world)
+    await reconcile_store(world)
     (job,) = await world.jobs("tend")
-    told = task(job).tend
-    assert told is not None
-    assert (told.wal, told.delete) == (True, False)
-    await world.finish(job, found())
-    cluster, _ = await look(world)
+    job_task = task(job).tend
+    assert job_task is not None
+    assert (job_task.wal, job_task.delete) == (True, False)
+    await world.finish(job, maintenance_result())
+    cluster, _ = await reconcile_store(world)
     assert condition(cluster, "WalExpiry") == ("True", "ByHand")
 
 
-async def test_a_key_that_was_replaced_in_its_secret_is_said_until_it_opens_all(world: World) -> None:
+async def test_replaced_key_is_reported_until_all_backups_can_be_decrypted(world: World) -> None:
     await archived(world)
-    await look(world)
+    await reconcile_store(world)
     (first,) = await world.jobs("tend")
-    await world.finish(first, found(other_keys={"aaaaaaaaaaaaaaaa": 3}))
-    cluster, store = await look(world)
+    await world.finish(first, maintenance_result(other_keys={"aaaaaaaaaaaaaaaa": 3}))
+    cluster, store = await reconcile_store(world)
     assert store["otherKeys"] == [{"keyId": "aaaaaaaaaaaaaaaa", "backups": 3}]
     assert condition(cluster, "BackupKeysPresent") == ("False", "KeyReplaced")
     world.env.ahead[0] += DAY
-    await look(world)
-    await world.finish((await world.jobs("tend"))[-1], found())
-    cluster, store = await look(world)
+    await reconcile_store(world)
+    await world.finish((await world.jobs("tend"))[-1], maintenance_result())
+    cluster, store = await reconcile_store(world)
     assert "otherKeys" not in store
     assert "BackupKeysPresent" not in {c["type"] for c in cluster["status"]["conditions"]}
 
 
-async def test_a_store_that_lacks_what_it_had_freezes_and_says_so_until_somebody_looked(world: World) -> None:
+async def test_data_loss_is_reported_until_an_administrator_accepts_the_store(world: World) -> None:
     await archived(world)
-    await look(world)
+    await reconcile_store(world)
     (first,) = await world.jobs("tend")
-    await world.finish(first, found())
-    await look(world)
+    await world.finish(first, maintenance_result())
+    await reconcile_store(world)
     world.env.ahead[0] += DAY
-    await look(world)
+    await reconcile_store(world)
     second = (await world.jobs("tend"))[-1]
-    gone = "Backup abc was the newest here and is gone without a trace."
-    await world.finish(second, found(backups=0, head=None, lost=(gone,), wal=wal(frozen=gone, newest=None)))
-    cluster, store = await look(world)
+    loss_message = "Backup abc was the newest here and is gone without a trace."
+    await world.finish(
+        second,
+        maintenance_result(backups=0, head=None, lost=(loss_message,), wal=wal(frozen=loss_message, newest=None)),
+    )
+    cluster, store = await reconcile_store(world)
     assert condition(cluster, "StoreIntact") == ("False", "BackupsLost")
-    assert (store["lost"], store["sequence"], store["newestSegment"]) == ([gone], 1, SEGMENT)
+    assert (store["lost"], store["sequence"], store["newestSegment"]) == ([loss_message], 1, SEGMENT)
     message = next(c["message"] for c in cluster["status"]["conditions"] if c["type"] == "StoreIntact")
-    assert gone in message
+    assert loss_message in message
     assert f"matriarch.dev/accept-store=offsite@{store['lostSince']}" in message
-    await look(world)
-    assert len(await world.jobs("tend")) == 2, "and not again and again"
+    await reconcile_store(world)
+    assert len(await world.jobs("tend")) == 2, "the Job must not be repeated immediately"
 
     annotations = {"metadata": {"annotations": {"matriarch.dev/accept-store": f"offsite@{store['lostSince']}"}}}
     await world.kube.patch("DatabaseCluster", world.namespace, "orders", annotations)
-    await look(world)
+    await reconcile_store(world)
     third = (await world.jobs("tend"))[-1]
-    told = task(third).tend
-    assert told is not None
-    assert (told.expected.head, told.expected.wal, told.expected.backups, told.expected.accepted) == (None, None, (), 1)
-    await world.finish(third, found(backups=0, head=None, wal=wal(newest=None)))
-    cluster, store = await look(world)
+    job_task = task(third).tend
+    assert job_task is not None
+    assert (job_task.expected.head, job_task.expected.wal, job_task.expected.backups, job_task.expected.accepted) == (
+        None,
+        None,
+        (),
+        1,
+    )
+    await world.finish(third, maintenance_result(backups=0, head=None, wal=wal(newest=None)))
+    cluster, store = await reconcile_store(world)
     assert condition(cluster, "StoreIntact") == ("True", "Intact")
     assert "lost" not in store
-    await look(world)
+    await reconcile_store(world)
     assert len(await world.jobs("tend")) == 3
 
 
-async def test_a_gap_in_the_archive_is_said_looked_at_each_hour_and_over_with_a_backup(world: World) -> None:
+async def test_wal_gap_is_reported_and_checked_hourly_until_a_backup_follows_it(world: World) -> None:
     await archived(world)
-    await look(world)
+    await reconcile_store(world)
     gap = GapResult(since="2026-03-01T14:05:00.000Z", until=None, lacking="000000010000000000000007 is missing.")
-    await world.finish((await world.jobs("tend"))[-1], found(wal=wal(gaps=(gap,))))
-    cluster, _ = await look(world)
+    await world.finish((await world.jobs("tend"))[-1], maintenance_result(wal=wal(gaps=(gap,))))
+    cluster, _ = await reconcile_store(world)
     assert condition(cluster, "WalContinuous") == ("False", "WalGap")
     message = next(c["message"] for c in cluster["status"]["conditions"] if c["type"] == "WalContinuous")
     assert "after 2026-03-01T14:05:00Z cannot be restored" in message
     assert "000000010000000000000007 is missing. Take a physical backup now" in message
     assert len(await world.jobs("tend")) == 1
     world.env.ahead[0] += HOUR + 2
-    await look(world)
+    await reconcile_store(world)
     assert len(await world.jobs("tend")) == 2
     gap = replace(gap, until="2026-03-01T15:00:00.000Z")
-    await world.finish((await world.jobs("tend"))[-1], found(wal=wal(gaps=(gap,))))
-    cluster, _ = await look(world)
+    await world.finish((await world.jobs("tend"))[-1], maintenance_result(wal=wal(gaps=(gap,))))
+    cluster, _ = await reconcile_store(world)
     assert condition(cluster, "WalContinuous") == ("True", "EarlierGap")
     world.env.ahead[0] += HOUR + 2
-    await look(world)
+    await reconcile_store(world)
     assert len(await world.jobs("tend")) == 2
 
 
-async def test_an_archive_is_continuous_only_where_somebody_looked(world: World) -> None:
+async def test_archive_is_reported_as_continuous_only_after_a_check(world: World) -> None:
     await archived(world)
-    for told, wanted in (
+    for wal_result, expected in (
         (wal(gaps=None), None),  # by a Job of an older image
         (wal(gaps=()), ("True", "NoGap")),
         (wal(gaps=None, unsure="There is no good physical backup."), ("Unknown", "NotKnown")),
         (wal(gaps=()), ("True", "NoGap")),
         (None, None),  # the store was emptied
     ):
-        await look(world)
-        await world.finish((await world.jobs("tend"))[-1], found(wal=told))
-        cluster, _ = await look(world)
-        said = {c["type"]: (c["status"], c["reason"]) for c in cluster["status"]["conditions"]}
-        assert said.get("WalContinuous") == wanted
+        await reconcile_store(world)
+        await world.finish((await world.jobs("tend"))[-1], maintenance_result(wal=wal_result))
+        cluster, _ = await reconcile_store(world)
+        conditions = {c["type"]: (c["status"], c["reason"]) for c in cluster["status"]["conditions"]}
+        assert conditions.get("WalContinuous") == expected
         world.env.ahead[0] += DAY
 
 
-async def test_frozen_for_long_is_a_finding(world: World) -> None:
+async def test_expiry_that_stays_frozen_for_days_is_reported(world: World) -> None:
     await archived(world)
     for day in range(5):
-        await look(world)
-        await world.finish((await world.jobs("tend"))[-1], found(wal=wal(frozen="A manifest is damaged.")))
-        cluster, store = await look(world)
+        await reconcile_store(world)
+        await world.finish((await world.jobs("tend"))[-1], maintenance_result(wal=wal(frozen="A manifest is damaged.")))
+        cluster, store = await reconcile_store(world)
         assert condition(cluster, "WalExpiry") == (("True", "Waiting") if day < 3 else ("False", "Frozen"))
         world.env.ahead[0] += DAY
     since = parse_time(store["wal"]["frozenSince"])
@@ -221,23 +239,23 @@ async def test_frozen_for_long_is_a_finding(world: World) -> None:
     assert (world.env.now() - since).total_seconds() > 4 * DAY
 
 
-async def test_a_job_that_fails_is_repeated_after_longer_and_longer(world: World) -> None:
+async def test_failed_job_is_retried_with_backoff(world: World) -> None:
     await archived(world)
     refused = Result(ok=False, task="tend", reason=Reason.CREDENTIALS_REFUSED, message="The credentials may not.")
     for failures in (1, 2, 3):
-        await look(world)
+        await reconcile_store(world)
         assert len(await world.jobs("tend")) == failures
         await world.refuse((await world.jobs("tend"))[-1], refused)
-        cluster, store = await look(world)
+        cluster, store = await reconcile_store(world)
         assert (store["failures"], store["error"]) == (failures, refused.message)
         assert condition(cluster, "StoreIntact") == ("Unknown", "NotChecked")
-        await look(world)
+        await reconcile_store(world)
         assert len(await world.jobs("tend")) == failures
         world.env.ahead[0] += HOUR
     assert condition(cluster, "WalExpiry") == ("False", "ExpiryFailed")
 
 
-async def test_a_controller_that_dies_at_any_change_makes_one_job_for_each_run(world: World) -> None:
+async def test_controller_crash_before_any_write_yields_one_job_per_run(world: World) -> None:
     await world.credentials()
     await world.cluster(stores=[STORE], backup={"stores": [STORE], "walArchive": {"store": "offsite"}})
     await world.make("Backup", "first", {"cluster": "orders"})
@@ -245,37 +263,37 @@ async def test_a_controller_that_dies_at_any_change_makes_one_job_for_each_run(w
     await world.finish((await world.jobs("backup"))[0], backup_result(backup["status"]["backupName"]))
     for number in itertools.count():
         world.kube.changes = 0
-        world.kube.dies_before = number
+        world.kube.crash_before = number
         try:
             await world.look("Backup", "first")
-            await look(world)
-        except Dying:
+            await reconcile_store(world)
+        except ControllerCrash:
             world.forget()
             continue
         finally:
-            world.kube.dies_before = None
+            world.kube.crash_before = None
         break
-    assert number > 1, "it never died"
+    assert number > 1, "the controller never crashed"
     (job,) = await world.jobs("tend")
-    _, store = await look(world)
+    _, store = await reconcile_store(world)
     assert store["run"] == 1
-    await world.finish(job, found())
-    _, store = await look(world)
+    await world.finish(job, maintenance_result())
+    _, store = await reconcile_store(world)
     assert store["finishedAt"]
 
 
-@pytest.mark.parametrize("what", ["bucket", "prefix"])
-async def test_another_place_is_another_memory(world: World, what: str) -> None:
+@pytest.mark.parametrize("field", ["bucket", "prefix"])
+async def test_changing_the_store_location_resets_its_status(world: World, field: str) -> None:
     await archived(world)
-    await look(world)
-    await world.finish((await world.jobs("tend"))[0], found())
-    _, store = await look(world)
+    await reconcile_store(world)
+    await world.finish((await world.jobs("tend"))[0], maintenance_result())
+    _, store = await reconcile_store(world)
     assert store["manifestSha256"] == SHA
-    moved = {**STORE, "s3": {**STORE["s3"], what: "another"}}
+    moved = {**STORE, "s3": {**STORE["s3"], field: "another"}}
     patch = {"spec": {"backup": {"stores": [moved], "walArchive": {"store": "offsite"}}}}
     await world.kube.patch("DatabaseCluster", world.namespace, "orders", patch)
-    _, store = await look(world)
+    _, store = await reconcile_store(world)
     assert "manifestSha256" not in store
     assert "another" in store["place"]
     jobs = await world.jobs("tend")
-    assert len(jobs) == 1, "nothing of ours is there yet"
+    assert len(jobs) == 1, "the new location has no backups to maintain"

@@ -1,4 +1,4 @@
-"""A backup that failed to restore counts neither as healthy nor as a way back."""
+"""A backup that failed to restore counts neither as healthy nor as a rollback point."""
 
 from __future__ import annotations
 
@@ -10,11 +10,11 @@ from matriarch.common.reasons import Reason
 from matriarch.jobs.result import Result
 from tests.apiserver.backup_world import World, condition, failure, task
 from tests.apiserver.jobs.restores import source
-from tests.apiserver.jobs.schedules import complete, drilled, passed, to
+from tests.apiserver.jobs.schedules import advance_clock_to, complete, passed, start_drill
 
 
 async def health(world: World, kind: str = "BackupHealthy") -> tuple[str, str] | None:
-    await world.look_backups("orders")
+    await world.reconcile_backups("orders")
     cluster = await world.kube.get("DatabaseCluster", world.namespace, "orders")
     assert cluster is not None
     return condition(cluster, kind)
@@ -27,7 +27,7 @@ async def rollback_check(world: World, backup: str) -> str:
 
 @pytest.mark.core
 async def test_a_failed_drill_counts_until_one_passes(world: World) -> None:
-    _, backup, job = await drilled(world, cluster={"objectives": {"rpo": "15m"}})
+    _, backup, job = await start_drill(world, cluster={"objectives": {"rpo": "15m"}})
     await world.refuse(job, failure("drill", Reason.RESTORE_FAILED, "psql could not load it."))
     await world.look("BackupSchedule", "hourly")
     assert await health(world) == ("False", "LastBackupUnrestorable")
@@ -45,13 +45,13 @@ async def test_a_failed_drill_counts_until_one_passes(world: World) -> None:
     assert await rollback_check(world, "deleted") == "warn"
 
 
-async def test_retention_learns_of_it_and_its_resource_stays(world: World) -> None:
-    schedule, backup, job = await drilled(world, history={"failed": 0})
+async def test_retention_is_informed_of_an_unrestorable_backup_and_its_resource_is_kept(world: World) -> None:
+    schedule, backup, job = await start_drill(world, history={"failed": 0})
     (first,) = await world.jobs("retain")
     await world.finish(first, Result(ok=True, task="retain", reason=Reason.COMPLETED, message=""))
     await world.refuse(job, failure("drill", Reason.OBJECT_CORRUPT, "An object is damaged."))
     await world.look("BackupSchedule", "hourly")
-    await to(world, schedule["status"]["nextRun"])
+    await advance_clock_to(world, schedule["status"]["nextRun"])
     schedule = await world.look("BackupSchedule", "hourly")
     await complete(world, schedule["status"]["active"][0])
     await world.look("BackupSchedule", "hourly")

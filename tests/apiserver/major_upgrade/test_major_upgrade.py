@@ -15,7 +15,7 @@ from matriarch.decide.ha.lease_codec import from_manifest
 from matriarch.decide.ha.member import Member
 from matriarch.jobs.result import Result
 from tests.apiserver.backup_world import World
-from tests.apiserver.cluster_world import IMAGE, Dying, cluster_world
+from tests.apiserver.cluster_world import IMAGE, ControllerCrash, cluster_world
 
 __all__ = ["cluster_world"]
 
@@ -92,10 +92,10 @@ async def test_the_jobs_result_selects_the_version_although_the_controller_dies_
     await stop_for_upgrade(world)
     await end_job(world, succeeded=succeeded)
     for _ in range(25):
-        world.kube.dies_before = world.kube.changes + 2
-        with contextlib.suppress(Dying):
+        world.kube.crash_before = world.kube.changes + 2
+        with contextlib.suppress(ControllerCrash):
             await world.reconcile()
-    world.kube.dies_before = None
+    world.kube.crash_before = None
     await world.reconcile()
     await assert_runs(world, version)
     assert (await world.status())["majorUpgrade"]["phase"] == phase

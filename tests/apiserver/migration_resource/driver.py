@@ -7,7 +7,7 @@ import contextlib
 from matriarch.controller.queue import Key
 from matriarch.jobs.migration_spec import HistoryResult, MigrationResult
 from matriarch.jobs.result import Result
-from tests.apiserver.backup_world import Dying, backup_result, condition, task
+from tests.apiserver.backup_world import ControllerCrash, backup_result, condition, task
 from tests.e2e.operations import application
 
 IMAGE = {"cluster": "orders", "source": {"image": {"name": "shop:1"}}}
@@ -47,13 +47,13 @@ async def drive(world, until, deploy=None, *, crash=False, **results):
     """Reconcile until the Ready condition has the reason `until`. With `crash`, each controller makes one write."""
     for _ in range(80):
         world.forget()
-        world.kube.dies_before = world.kube.changes + 1 if crash else None
+        world.kube.crash_before = world.kube.changes + 1 if crash else None
         world.env.queue.add(Key("Migration", world.namespace, "shop"))
-        with contextlib.suppress(Dying):
+        with contextlib.suppress(ControllerCrash):
             await world.run()
-        world.kube.dies_before = None
+        world.kube.crash_before = None
         world.forget()
-        await world.look_backups("orders")
+        await world.reconcile_backups("orders")
         found = await world.kube.get("Migration", world.namespace, "shop")
         if (condition(found, "Ready") or ("", ""))[1] == until:
             return found

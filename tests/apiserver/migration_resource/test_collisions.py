@@ -8,7 +8,7 @@ from matriarch.controller.backup.context import OF_CLUSTER
 from matriarch.controller.queue import Key
 from matriarch.controller.reconcile import RECONCILERS
 from tests.apiserver import sqlite_world
-from tests.apiserver.backup_world import backup_result, begun, condition
+from tests.apiserver.backup_world import backup_result, condition, start_backup
 from tests.apiserver.cluster_world import cluster_world
 from tests.apiserver.migration_resource.driver import IMAGE, drive, result, start
 from tests.apiserver.topology.scripted import BUCKET, WRITERS, back_up, create, engine, settle
@@ -71,7 +71,7 @@ async def test_a_backup_waits_for_a_migration_whose_own_backup_passes_it(world):
 
 async def test_a_restore_waits_for_a_deploy_until_that_is_stuck(world):
     await start(world, backup={"enabled": False})
-    backup, _ = await begun(world, "good")
+    backup, _ = await start_backup(world, "good")
     report = backup_result(backup["status"]["backupName"], task="verify")
     await drive(world, "Deploying")
     await world.look("Migration", "shop")

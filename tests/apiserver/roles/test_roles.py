@@ -16,7 +16,7 @@ from matriarch.controller.role.reconcile import ROLES_OF_CLUSTER, reconcile_clus
 from matriarch.postgres.sql import quote
 from matriarch.resources import secrets
 from matriarch.sql.sessions import SETTINGS
-from tests.apiserver.backup_world import Dying, condition, events
+from tests.apiserver.backup_world import ControllerCrash, condition, events
 from tests.postgres.conftest import box, pg_rootfs, pg_template
 
 __all__ = ["box", "pg_rootfs", "pg_template"]
@@ -225,10 +225,10 @@ async def test_the_applications_password_rotates_with_an_overlap(roles):
     assert old == ("app", "secret")
     for number, username in enumerate(("app_login_a", "app_login_b", "app_login_a")):
         roles.world.env.ahead[0] += 30 * DAY
-        roles.world.kube.dies_before = roles.world.kube.changes  # between the SQL and the Secret
-        with pytest.raises(Dying):
+        roles.world.kube.crash_before = roles.world.kube.changes  # between the SQL and the Secret
+        with pytest.raises(ControllerCrash):
             await roles.reconcile()
-        roles.world.kube.dies_before = None
+        roles.world.kube.crash_before = None
         assert await roles.run("orders-app") == "app"
 
         await roles.reconcile()

@@ -8,7 +8,7 @@ from matriarch.common.reasons import Reason
 from matriarch.jobs.result import Result
 from matriarch.kube.client import Object
 from matriarch.resources import sqlite
-from tests.apiserver.backup_world import S3, World, backup_result, begun, condition, task
+from tests.apiserver.backup_world import S3, World, backup_result, condition, start_backup, task
 from tests.apiserver.sqlite_world import create, get, reconcile, start_pod
 
 RESTORED = Result(ok=True, task="restore", reason=Reason.COMPLETED, message="Done.")
@@ -45,7 +45,7 @@ def claims(job: Object) -> list[str]:
 
 
 async def test_a_backup_mounts_the_volume_and_records_nothing_of_postgresql(world: World) -> None:
-    _, job = await begun(world, cluster="notes")
+    _, job = await start_backup(world, cluster="notes")
     assert (task(job).sqlite_file, task(job).server, claims(job)) == (sqlite.DATABASE_PATH, None, ["notes-1"])
     status = (await complete(world, "by-hand"))["status"]
     assert (status["phase"], status["backupName"].endswith(".db.gz.enc")) == ("Complete", True)
@@ -101,7 +101,7 @@ async def test_a_backup_of_the_other_engine_is_refused(world: World, target: str
 
 
 async def test_a_recovery_target_of_postgresql_is_refused(world: World) -> None:
-    await begun(world, cluster="notes")
+    await start_backup(world, cluster="notes")
     await complete(world, "by-hand")
     found = await restore(world, {"backup": {"name": "by-hand"}}, "copy", recoveryTarget={"lsn": "0/3000148"})
     assert condition(found, "Failed") == ("True", "UnsupportedByEngine")

@@ -9,7 +9,7 @@ import pytest
 from matriarch.common import pki
 from matriarch.controller.topology import journal
 from matriarch.topology.engine import Operation, Problem
-from tests.apiserver.cluster_world import Dying, cluster_world
+from tests.apiserver.cluster_world import ControllerCrash, cluster_world
 from tests.apiserver.topology.scripted import WRITERS, engine, members, serves, settle
 
 __all__ = ["cluster_world", "engine"]
@@ -134,13 +134,13 @@ async def test_the_deletion_policy_decides_whether_credentials_and_journal_outli
 async def test_creation_continues_after_a_kill_before_every_write(cluster_world, engine):
     await cluster_world.create(replication=WRITERS)
     for _ in range(40):
-        cluster_world.kube.dies_before = cluster_world.kube.changes + 2
+        cluster_world.kube.crash_before = cluster_world.kube.changes + 2
         try:
             await cluster_world.reconcile()
-        except Dying:
+        except ControllerCrash:
             continue
         break
-    cluster_world.kube.dies_before = None
+    cluster_world.kube.crash_before = None
     await settle(cluster_world)
     assert (await cluster_world.status())["phase"] == "Ready"
 

@@ -49,7 +49,7 @@ class Replicas:
     async def ask(
         self, method: str, path: str, token: str | None, body: object = None, *, port: int = 0, **headers: str
     ) -> Answer:
-        """`headers` with underscores; `port` counts the replicas."""
+        """Send a request to the replica with index `port`. Header names use underscores in place of hyphens."""
         sent = {name.replace("_", "-"): value for name, value in headers.items()}
         if token is not None:
             sent["Authorization"] = f"Bearer {token}"
@@ -63,7 +63,7 @@ class Replicas:
 
 
 def kubeconfig(server: ApiServer, kubectl: Kubectl, namespace: str, account: str, path: Path) -> Path:
-    """What a Pod finds mounted: a token, the authority, the namespace."""
+    """Write a kubeconfig with what a Pod would have mounted: a token, the CA and the namespace."""
     token = kubectl.run("create", "token", account, "-n", namespace).strip()
     cluster = {"server": server.url, "certificate-authority": str(server.folder / "pki" / "ca.crt")}
     config = {

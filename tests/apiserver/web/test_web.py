@@ -1,4 +1,4 @@
-"""The REST API as it is installed: two processes with the chart's rights, real tokens, a real API server."""
+"""The REST API as installed: two processes with the chart's permissions, real tokens and a real API server."""
 
 from __future__ import annotations
 
@@ -28,15 +28,15 @@ BACKUPS = "/api/database/backup"
 
 @dataclass(frozen=True)
 class Callers:
-    """Tokens: of somebody who may edit Matriarch's resources in the namespace, and of somebody who may nothing."""
+    """The tokens of an account that can edit Matriarch's resources in the namespace, and of one without permissions."""
 
     editor: str
-    nobody: str
+    unprivileged: str
 
 
 @pytest.fixture
 async def callers(world: World) -> Callers:
-    """As `kubectl create token` gives them."""
+    """Create both accounts, and their tokens with `kubectl create token`."""
     kubectl = world.kubectl
     namespace = world.namespace
     role = {
@@ -57,29 +57,29 @@ async def callers(world: World) -> Callers:
     kubectl.run(
         "create", "rolebinding", "editor", "--role=editor", f"--serviceaccount={namespace}:editor", "-n", namespace
     )
-    ask = ("auth", "can-i", "create", "backups.matriarch.dev", "-n", namespace)
+    can_i = ("auth", "can-i", "create", "backups.matriarch.dev", "-n", namespace)
     editor = f"--as=system:serviceaccount:{namespace}:editor"
-    wait(  # the API server hears of a binding by a watch of its own
-        "the editor's rights", lambda: "yes" in kubectl.run(*ask, editor) or None, timeout=60
+    wait(  # the API server learns of a new binding asynchronously
+        "the editor's permissions", lambda: "yes" in kubectl.run(*can_i, editor) or None, timeout=60
     )
     return Callers(*found)
 
 
 @pytest.mark.core
-async def test_a_backup_is_made_and_watched(world: World, web: Replicas, callers: Callers) -> None:
+async def test_backup_is_created_and_can_be_watched(world: World, web: Replicas, callers: Callers) -> None:
     await world.cluster()
-    made = await web.ask("POST", BACKUPS, callers.editor, {"action": "create", "method": "physical"})
-    assert (made.status, made.body["cluster"], made.body["state"]) == (202, "orders", "Pending")
-    found = await world.kube.get("Backup", world.namespace, made.body["name"])
+    created = await web.ask("POST", BACKUPS, callers.editor, {"action": "create", "method": "physical"})
+    assert (created.status, created.body["cluster"], created.body["state"]) == (202, "orders", "Pending")
+    found = await world.kube.get("Backup", world.namespace, created.body["name"])
     assert found is not None
     assert found["spec"] == {"cluster": "orders", "method": "physical"}
-    seen = await web.ask("GET", made.headers["Location"], callers.editor, port=1)
-    assert (seen.status, seen.body["name"]) == (200, made.body["name"])
-    assert made.body["watch"] == made.headers["Location"]
+    fetched = await web.ask("GET", created.headers["Location"], callers.editor, port=1)
+    assert (fetched.status, fetched.body["name"]) == (200, created.body["name"])
+    assert created.body["watch"] == created.headers["Location"]
 
 
 @pytest.mark.core
-async def test_rights_are_the_caller_s(world: World, web: Replicas, callers: Callers) -> None:
+async def test_requests_use_the_permissions_of_the_caller(world: World, web: Replicas, callers: Callers) -> None:
     await world.cluster()
     for method, path, body in (
         ("GET", f"{BACKUPS}?action=list&cluster=orders", None),
@@ -87,7 +87,7 @@ async def test_rights_are_the_caller_s(world: World, web: Replicas, callers: Cal
         ("POST", f"{BACKUPS}?cluster=orders", {"action": "create"}),
         ("POST", f"{BACKUPS}?cluster=orders", {"action": "restore", "backupId": "latest"}),
     ):
-        refused = await web.ask(method, path, callers.nobody, body)
+        refused = await web.ask(method, path, callers.unprivileged, body)
         assert (refused.status, refused.body["reason"]) == (403, "Forbidden")
         assert f"system:serviceaccount:{world.namespace}:nobody" in refused.body["message"]
         for token in (None, "", "made-up", f"{callers.editor}x"):
@@ -99,19 +99,19 @@ async def test_rights_are_the_caller_s(world: World, web: Replicas, callers: Cal
     assert not await world.kube.list("Backup", world.namespace)
 
 
-async def test_backups_are_listed_and_well_or_not(world: World, web: Replicas, callers: Callers) -> None:
+async def test_backups_are_listed_and_their_health_is_reported(world: World, web: Replicas, callers: Callers) -> None:
     await world.cluster()
     await complete(world, "nightly-1", "backup-2024-01-15T12:34:56.789Z-k3vq7m2xw4.sql.gz.enc")
     found = await web.ask("GET", f"{BACKUPS}?action=list", callers.editor)
     assert (found.status, found.body["total"]) == (200, 1)
     assert found.body["backups"][0]["backupId"] == "backup-2024-01-15T12:34:56.789Z-k3vq7m2xw4.sql.gz.enc"
     health = await web.ask("GET", f"{BACKUPS}?action=health", callers.editor)
-    assert (health.status, health.body["healthy"]) == (503, False)  # nobody has looked at them yet
+    assert (health.status, health.body["healthy"]) == (503, False)  # not reconciled yet
     await world.credentials()
-    await world.look_backups("orders")
-    looked = await web.ask("GET", f"{BACKUPS}?action=health", callers.editor)
-    assert "BackupHealthy" in {c["type"] for c in looked.body["conditions"]}
-    assert looked.status == (200 if looked.body["healthy"] else 503)
+    await world.reconcile_backups("orders")
+    reconciled = await web.ask("GET", f"{BACKUPS}?action=health", callers.editor)
+    assert "BackupHealthy" in {c["type"] for c in reconciled.body["conditions"]}
+    assert reconciled.status == (200 if reconciled.body["healthy"] else 503)
 
 
 async def test_migration_status_is_up_to_date_only_for_the_current_spec(
@@ -119,7 +119,7 @@ async def test_migration_status_is_up_to_date_only_for_the_current_spec(
 ) -> None:
     path = "/api/database/migrations/status"
     await world.cluster()
-    assert (await web.ask("GET", path, callers.nobody)).status == 403
+    assert (await web.ask("GET", path, callers.unprivileged)).status == 403
     none = await web.ask("GET", path, callers.editor)
     assert (none.status, none.body["upToDate"], none.body["migrations"]) == (200, False, [])
     for name, cluster in (("shop", "orders"), ("other", "billing")):
@@ -135,27 +135,31 @@ async def test_migration_status_is_up_to_date_only_for_the_current_spec(
     assert not (await web.ask("GET", path, callers.editor)).body["upToDate"]
 
 
-async def test_a_restore_in_place_is_the_whole_procedure(world: World, web: Replicas, callers: Callers) -> None:
+async def test_in_place_restore_resolves_the_backup_id_and_sets_the_application_selector(
+    world: World, web: Replicas, callers: Callers
+) -> None:
     await world.cluster()
     await complete(world, "nightly-1", "backup-2024-01-15T12:34:56.789Z-k3vq7m2xw4.sql.gz.enc")
     await complete(world, "nightly-2", "backup-2024-01-15T12:40:00.000Z-k3aaaaaaaa.sql.gz.enc")
-    made = await web.ask(
+    created = await web.ask(
         "POST", BACKUPS, callers.editor,
         {"action": "restore", "backupId": "backup-2024-01-15-123456", "application": {"app": "shop"}},
     )  # fmt: skip
-    assert (made.status, made.body["backup"], made.body["inPlace"]) == (202, "nightly-1", True)
-    found = await world.kube.get("Restore", world.namespace, made.body["name"])
+    assert (created.status, created.body["backup"], created.body["inPlace"]) == (202, "nightly-1", True)
+    found = await world.kube.get("Restore", world.namespace, created.body["name"])
     assert found is not None
     assert found["spec"]["inPlace"] == {
         "confirm": "orders", "applicationSelector": {"matchLabels": {"app": "shop"}},
     }  # fmt: skip
-    seen = await web.ask("GET", made.headers["Location"], callers.editor)
-    assert (seen.status, seen.body["state"]) == (200, "Pending")
+    fetched = await web.ask("GET", created.headers["Location"], callers.editor)
+    assert (fetched.status, fetched.body["state"]) == (200, "Pending")
 
-    several = await web.ask("POST", BACKUPS, callers.editor, {"action": "restore", "backupId": "backup-2024-01-15-12"})
-    assert (several.status, several.body["reason"]) == (400, "BackupAmbiguous")
-    assert "k3vq7m2xw4" in several.body["message"]
-    assert "k3aaaaaaaa" in several.body["message"]
+    ambiguous = await web.ask(
+        "POST", BACKUPS, callers.editor, {"action": "restore", "backupId": "backup-2024-01-15-12"}
+    )
+    assert (ambiguous.status, ambiguous.body["reason"]) == (400, "BackupAmbiguous")
+    assert "k3vq7m2xw4" in ambiguous.body["message"]
+    assert "k3aaaaaaaa" in ambiguous.body["message"]
     none = await web.ask("POST", BACKUPS, callers.editor, {"action": "restore", "backupId": "other"})
     assert (none.status, none.body["reason"]) == (404, "BackupNotFound")
     assert len(await world.kube.list("Restore", world.namespace)) == 1
@@ -164,15 +168,15 @@ async def test_a_restore_in_place_is_the_whole_procedure(world: World, web: Repl
 async def test_a_restore_into_a_new_cluster(world: World, web: Replicas, callers: Callers) -> None:
     await world.cluster()
     await complete(world, "nightly-1", "backup-2024-01-15T12:34:56.789Z-k3vq7m2xw4.sql.gz.enc")
-    asked: Object = {"action": "restore", "backupId": "k3vq7m2xw4", "target": "copy", "overrides": {"instances": 1}}
-    made = await web.ask("POST", BACKUPS, callers.editor, asked)
-    assert (made.status, made.body["cluster"], made.body["inPlace"]) == (202, "copy", False)
-    taken = await web.ask("POST", BACKUPS, callers.editor, {**asked, "target": "orders"})
+    request: Object = {"action": "restore", "backupId": "k3vq7m2xw4", "target": "copy", "overrides": {"instances": 1}}
+    created = await web.ask("POST", BACKUPS, callers.editor, request)
+    assert (created.status, created.body["cluster"], created.body["inPlace"]) == (202, "copy", False)
+    taken = await web.ask("POST", BACKUPS, callers.editor, {**request, "target": "orders"})
     assert (taken.status, taken.body["reason"]) == (409, "TargetExists")
-    misspelt = await web.ask("POST", BACKUPS, callers.editor, {**asked, "overrides": {"instnces": 1}})
+    misspelt = await web.ask("POST", BACKUPS, callers.editor, {**request, "overrides": {"instnces": 1}})
     assert misspelt.status == 400
     assert "instnces" in misspelt.body["message"]
-    wrong = await web.ask("POST", BACKUPS, callers.editor, {**asked, "overrides": {"instances": 0}})
+    wrong = await web.ask("POST", BACKUPS, callers.editor, {**request, "overrides": {"instances": 0}})
     assert (wrong.status, wrong.body["reason"]) == (422, "Invalid")
     assert "greater than or equal to 1" in wrong.body["message"]
 
@@ -180,33 +184,33 @@ async def test_a_restore_into_a_new_cluster(world: World, web: Replicas, callers
 async def test_a_repeated_request_makes_no_second_restore(world: World, web: Replicas, callers: Callers) -> None:
     await world.cluster()
     await complete(world, "nightly-1", "backup-2024-01-15T12:34:56.789Z-k3vq7m2xw4.sql.gz.enc")
-    asked = {"action": "restore", "backupId": "latest"}
+    request = {"action": "restore", "backupId": "latest"}
     both = await asyncio.gather(
-        *(web.ask("POST", BACKUPS, callers.editor, asked, port=port, Idempotency_Key="monday") for port in (0, 1))
+        *(web.ask("POST", BACKUPS, callers.editor, request, port=port, Idempotency_Key="monday") for port in (0, 1))
     )
     await complete(world, "nightly-2", "backup-2024-01-16T12:34:56.789Z-zzzzzzzzzz.sql.gz.enc")
-    await world.cluster("copy")  # as a restore into a new cluster makes: now there is a choice
-    later = await web.ask("POST", BACKUPS, callers.editor, asked, Idempotency_Key="monday")
+    await world.cluster("copy")  # as after a restore into a new cluster: the cluster is now ambiguous
+    later = await web.ask("POST", BACKUPS, callers.editor, request, Idempotency_Key="monday")
     assert [a.status for a in (*both, later)] == [202] * 3
     assert len({a.body["name"] for a in (*both, later)}) == 1
     assert len(await world.kube.list("Restore", world.namespace)) == 1
-    reused = await web.ask("POST", BACKUPS, callers.editor, {**asked, "target": "copy"}, Idempotency_Key="monday")
+    reused = await web.ask("POST", BACKUPS, callers.editor, {**request, "target": "copy"}, Idempotency_Key="monday")
     assert (reused.status, reused.body["reason"]) == (422, "KeyReused")
 
 
-async def test_a_choice_of_clusters_is_the_caller_s(world: World, web: Replicas, callers: Callers) -> None:
+async def test_caller_must_name_the_cluster_if_there_are_several(world: World, web: Replicas, callers: Callers) -> None:
     empty = await web.ask("POST", BACKUPS, callers.editor, {"action": "create"})
     assert (empty.status, empty.body["reason"]) == (404, "NotFound")
     await world.cluster("orders")
     await world.cluster("shop")
-    several = await web.ask("POST", BACKUPS, callers.editor, {"action": "create"})
-    assert (several.status, several.body["reason"]) == (400, "ClusterAmbiguous")
-    assert "orders, shop" in several.body["message"]
+    ambiguous = await web.ask("POST", BACKUPS, callers.editor, {"action": "create"})
+    assert (ambiguous.status, ambiguous.body["reason"]) == (400, "ClusterAmbiguous")
+    assert "orders, shop" in ambiguous.body["message"]
     assert (await web.ask("POST", f"{BACKUPS}?cluster=shop", callers.editor, {"action": "create"})).status == 202
     assert (await web.ask("POST", f"{BACKUPS}?cluster=shopp", callers.editor, {"action": "create"})).status == 404
 
 
-async def test_what_is_no_request_is_answered_too(web: Replicas) -> None:
+async def test_malformed_requests_get_a_json_error(web: Replicas) -> None:
     for method, path, body, status in (
         ("POST", BACKUPS, b"{", 400),
         ("POST", BACKUPS, b" " * 100_000, 413),
@@ -220,11 +224,11 @@ async def test_what_is_no_request_is_answered_too(web: Replicas) -> None:
         assert (answer.status, set(answer.body)) == (status, {"reason", "message"}), (method, path)
 
 
-async def test_all_replicas_have_one_certificate_that_everybody_can_check(
+async def test_replicas_share_one_certificate_whose_ca_any_account_can_read(
     world: World, web: Replicas, callers: Callers
 ) -> None:
-    seen = {ssl.get_server_certificate(("127.0.0.1", port)) for port in web.ports}
-    assert len(seen) == 1
+    fetched = {ssl.get_server_certificate(("127.0.0.1", port)) for port in web.ports}
+    assert len(fetched) == 1
     read = ("get", "configmap", "matriarch-web-ca", "-n", HOME, "-o", "jsonpath={.data.ca\\.crt}")
     assert world.kubectl.run(
         *read, f"--as=system:serviceaccount:{world.namespace}:nobody", "--as-group=system:authenticated"
@@ -242,10 +246,10 @@ async def test_the_log_has_the_request_and_not_the_token(world: World, web: Repl
     assert callers.editor not in text
 
 
-async def test_the_command_line_understands_the_same_names(world: World, api_server: ApiServer) -> None:
+async def test_command_line_accepts_the_same_backup_ids(world: World, api_server: ApiServer) -> None:
     await world.cluster()
     await complete(world, "nightly-1", "backup-2024-01-15T12:34:56.789Z-k3vq7m2xw4.sql.gz.enc")
-    words = (
+    arguments = (
         "restore",
         "orders",
         "--from",
@@ -258,33 +262,33 @@ async def test_the_command_line_understands_the_same_names(world: World, api_ser
     )
     done = await asyncio.to_thread(
         subprocess.run,
-        [sys.executable, "-m", "matriarch.cli.main", *words],
+        [sys.executable, "-m", "matriarch.cli.main", *arguments],
         env={**os.environ, "KUBECONFIG": str(api_server.kubeconfig), "PYTHONPATH": str(PROJECT / "operator")},
         capture_output=True,
         text=True,
         check=False,
     )
     assert done.returncode == 0, done.stderr
-    made = await world.kube.get("Restore", world.namespace, done.stdout.strip())
-    assert made is not None
-    assert made["spec"]["source"] == {"backup": {"name": "nightly-1"}}
+    created = await world.kube.get("Restore", world.namespace, done.stdout.strip())
+    assert created is not None
+    assert created["spec"]["source"] == {"backup": {"name": "nightly-1"}}
 
 
-async def test_an_api_server_that_is_away_is_said_and_waited_for(
+async def test_api_server_outage_returns_502_until_it_ends(
     world: World, web: Replicas, callers: Callers, api_server: ApiServer
 ) -> None:
     await world.cluster()
     api_server.stop()
     try:
-        away = await web.ask("POST", BACKUPS, callers.editor, {"action": "create"})
-        assert (away.status, away.body["reason"]) == (502, "Unavailable")
-        assert "Idempotency-Key" in away.body["message"]
+        unavailable = await web.ask("POST", BACKUPS, callers.editor, {"action": "create"})
+        assert (unavailable.status, unavailable.body["reason"]) == (502, "Unavailable")
+        assert "Idempotency-Key" in unavailable.body["message"]
     finally:
         api_server.start()
     assert (await web.ask("POST", BACKUPS, callers.editor, {"action": "create"})).status == 202
 
 
-def test_who_logs_in_by_certificate_lends_it_to_nobody(api_server: ApiServer) -> None:
+def test_client_certificate_cannot_be_combined_with_a_caller_token(api_server: ApiServer) -> None:
     """An administrator's kubeconfig would make every token an administrator's."""
     with pytest.raises(Refused, match="without one"):
         connection(api_server.kubeconfig).bearing("any")

@@ -46,7 +46,7 @@ def expected_status(caller: str, method: str, path: str) -> int:
     return 200 if method == "GET" else 202 if caller == "operator" else 403
 
 
-async def test_each_token_gets_what_it_should_on_every_route(api: Api) -> None:
+async def test_every_route_enforces_the_permissions_of_each_token(api: Api) -> None:
     namespace = api.world.namespace
     routes = [(route.method, route.resource.canonical) for route in api.client.app.router.routes() if route.resource]
     public = {path for _, path in routes if not path.startswith("/api/")}
@@ -97,7 +97,7 @@ async def test_activity_names_unreadable_instances_and_leaves_no_cancel_request(
     assert cancel_requests.requests_of(await world.kube.get("DatabaseCluster", world.namespace, "orders") or {}) == {}
 
 
-async def test_the_fleet_and_the_events_are_the_callers_own(api: Api) -> None:
+async def test_cluster_list_and_events_are_scoped_to_the_caller(api: Api) -> None:
     world = api.world
 
     async def fleet(caller: str) -> tuple[bool, list[str]]:
@@ -124,7 +124,7 @@ async def test_the_fleet_and_the_events_are_the_callers_own(api: Api) -> None:
     assert [event["object"] for event in found["events"]] == list(subjects[:3])
 
 
-async def test_of_two_switchovers_one_starts_and_can_be_watched(api: Api) -> None:
+async def test_only_one_of_two_concurrent_switchovers_starts_and_can_be_watched(api: Api) -> None:
     both = await asyncio.gather(
         *(api.call("operator", f"{REPLICATION}/promote", {"nodeId": node}) for node in ("slave-1", "orders-3"))
     )
@@ -138,7 +138,7 @@ async def test_of_two_switchovers_one_starts_and_can_be_watched(api: Api) -> Non
         assert (await api.call("viewer", started["watch"]))[1]["state"] == expected
 
 
-async def test_only_a_monitors_document_is_passed_on(api: Api) -> None:
+async def test_only_a_valid_monitor_response_is_forwarded(api: Api) -> None:
     for response in (
         web.Response(text="<html>private</html>"),
         web.json_response({"private": 1}),

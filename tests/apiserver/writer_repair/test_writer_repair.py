@@ -15,7 +15,7 @@ from matriarch.jobs.result import Result
 from matriarch.resources.names import COMPARE, REPAIR
 from matriarch.topology.engine import Operation
 from tests.apiserver.backup_world import World, task
-from tests.apiserver.cluster_world import Dying, cluster_world
+from tests.apiserver.cluster_world import ControllerCrash, cluster_world
 from tests.apiserver.topology.scripted import engine, settle
 
 __all__ = ["cluster_world", "engine"]
@@ -45,10 +45,10 @@ async def request(world, annotation, value):
 async def advance(world, times):
     """In each round, the controller is killed before its second write, and then reconciles again."""
     for _ in range(times):
-        world.kube.dies_before = world.kube.changes + 2
-        with contextlib.suppress(Dying):
+        world.kube.crash_before = world.kube.changes + 2
+        with contextlib.suppress(ControllerCrash):
             await world.reconcile()
-        world.kube.dies_before = None
+        world.kube.crash_before = None
         await world.reconcile()
     return (await world.status())["comparison"]["run"]
 

@@ -26,12 +26,12 @@ TABLES = [{"name": "account", "key": "id"}, {"name": "transfer", "key": "account
 
 
 def wait_for_shards(bank, buckets):
-    def is_there():
+    def has_expected_shards():
         found = bank.get()
         members = found.get("status", {}).get("topology", {}).get("members", ())
         return (holds(found, "Ready") and [m.get("buckets", 0) for m in members[1:]] == buckets) or None
 
-    wait(f"shards with {buckets} buckets", is_there, timeout=TIMEOUT, show=bank.describe)
+    wait(f"shards with {buckets} buckets", has_expected_shards, timeout=TIMEOUT, show=bank.describe)
 
 
 def kill_primary(bank, name):

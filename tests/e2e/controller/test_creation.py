@@ -10,7 +10,7 @@ from dev.clients.product import Cluster
 
 
 @pytest.mark.core
-def test_three_instances_become_ready_and_the_status_tells_each_role(orders: Cluster) -> None:
+def test_three_instances_become_ready_and_report_their_roles(orders: Cluster) -> None:
     status = orders.wait_ready()["status"]
     roles = sorted(instance["role"] for instance in status["instanceStatuses"])
     assert roles == ["primary", "replica", "replica"]
@@ -40,7 +40,7 @@ def test_the_plain_uri_works_from_outside_and_writes(orders: Cluster) -> None:
     assert database.value("SELECT ssl FROM pg_stat_ssl WHERE pid = pg_backend_pid()") is True
 
 
-def test_the_secret_has_every_form_that_clients_like(orders: Cluster) -> None:
+def test_secret_has_all_connection_formats(orders: Cluster) -> None:
     secret = orders.credentials()
     assert set(secret) >= {
         *("username", "password", "dbname", "host", "port", "uri", "uri-libpq", "jdbc-uri", "pgpass", "service"),
@@ -50,7 +50,7 @@ def test_the_secret_has_every_form_that_clients_like(orders: Cluster) -> None:
 
 
 @pytest.mark.core
-def test_writes_wait_for_a_replica_and_nothing_is_switched_off(orders: Cluster) -> None:
+def test_writes_wait_for_a_replica_and_durability_settings_are_on(orders: Cluster) -> None:
     database = orders.database()
     shown = {name: database.value(f"SHOW {name}") for name in ("fsync", "full_page_writes", "synchronous_commit")}
     assert shown == {"fsync": "on", "full_page_writes": "on", "synchronous_commit": "on"}
@@ -80,16 +80,16 @@ def test_replicas_answer_reads_and_refuse_writes(orders: Cluster) -> None:
 
 @pytest.mark.core
 def test_a_second_apply_changes_nothing(orders: Cluster) -> None:
-    """As Git tools do it: what the API server would store is what it has."""
+    """Compare the stored object with a dry run of the apply, as GitOps tools do."""
     before = orders.wait_ready()
     applied = before["metadata"]["annotations"]["kubectl.kubernetes.io/last-applied-configuration"]
-    # `kubectl diff` ends with 1 and prints what differs, when something does.
+    # `kubectl diff` prints any differences and then exits with 1.
     assert orders.kubectl.run("diff", "-n", orders.namespace, "-f", "-", stdin=applied) == ""
     orders.kubectl.run("apply", "-n", orders.namespace, "-f", "-", stdin=applied)
     assert (orders.get() or {})["metadata"]["generation"] == before["metadata"]["generation"]
 
 
-def test_conditions_of_a_healthy_cluster_are_what_git_tools_read(orders: Cluster) -> None:
+def test_healthy_cluster_has_the_conditions_that_gitops_tools_expect(orders: Cluster) -> None:
     found = orders.wait_ready()
     assert found["status"]["observedGeneration"] == found["metadata"]["generation"]
     assert condition(found, "Reconciling").get("status") in {None, "False"}
@@ -100,8 +100,8 @@ def test_conditions_of_a_healthy_cluster_are_what_git_tools_read(orders: Cluster
 
 
 @pytest.mark.core
-def test_every_connection_is_encrypted_by_the_clusters_own_authority(orders: Cluster, kubectl: Kubectl) -> None:
-    """A client that checks everything is content with the CA that the cluster gives out."""
+def test_server_certificate_is_signed_by_the_cluster_ca(orders: Cluster, kubectl: Kubectl) -> None:
+    """A client that verifies both the chain and the host name needs only the cluster's CA."""
     instance = orders.primary
     shown = kubectl.run(
         *("exec", instance, "-n", orders.namespace, "-c", "postgres", "--", "python3", "-c", VERIFY),
@@ -122,7 +122,9 @@ print("CN=" + subject["commonName"])
 """
 
 
-def test_two_clusters_of_one_name_live_side_by_side(orders: Cluster, kubectl: Kubectl, namespace: str) -> None:
+def test_clusters_with_the_same_name_in_two_namespaces_are_independent(
+    orders: Cluster, kubectl: Kubectl, namespace: str
+) -> None:
     other = Cluster(kubectl, namespace, orders.name)
     other.apply(instances=1)
     other.wait_ready()

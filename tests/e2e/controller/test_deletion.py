@@ -1,4 +1,4 @@
-"""Deleting the resource is not deleting the data; deleting the operator is not deleting anything."""
+"""Deleting a DatabaseCluster keeps its data by default, and stopping the operator does not affect databases."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ def kept(kubectl: Kubectl, namespace: str) -> Cluster:
     return cluster
 
 
-def gone(cluster: Cluster) -> None:
+def wait_for_pod_deletion(cluster: Cluster) -> None:
     labels = f"matriarch.dev/cluster={cluster.name}"
     wait(
         "its pods gone",
@@ -37,7 +37,7 @@ def test_data_is_kept_and_adopted_by_a_resource_of_the_same_name(kept: Cluster) 
     identifier = kept.status()["systemIdentifier"]
     timeline = kept.status()["timeline"]
     kept.kubectl.delete("databasecluster", kept.name, kept.namespace)
-    gone(kept)
+    wait_for_pod_deletion(kept)
     claims = kept.kubectl.list("persistentvolumeclaim", kept.namespace, f"matriarch.dev/cluster={kept.name}")
     assert sorted(claim["metadata"]["name"] for claim in claims) == ["kept-1", "kept-2"]
     assert all(not claim["metadata"].get("deletionTimestamp") for claim in claims)
@@ -56,7 +56,7 @@ def test_deletion_policy_delete_removes_the_volumes(kubectl: Kubectl, namespace:
     cluster.apply(instances=1, deletionPolicy="Delete")
     cluster.wait_ready()
     kubectl.delete("databasecluster", cluster.name, namespace)
-    gone(cluster)
+    wait_for_pod_deletion(cluster)
     wait(
         "its volumes gone",
         lambda: not kubectl.list("persistentvolumeclaim", namespace, "matriarch.dev/cluster=brief") or None,
@@ -66,7 +66,7 @@ def test_deletion_policy_delete_removes_the_volumes(kubectl: Kubectl, namespace:
     wait("the Secret deleted", lambda: kubectl.get("secret", "brief-app", namespace) is None or None, timeout=30)
 
 
-def test_a_resource_deleted_while_the_operator_is_away(kept: Cluster, operator: Operator) -> None:
+def test_data_survives_deletion_and_recreation_while_the_operator_is_down(kept: Cluster, operator: Operator) -> None:
     with operator.away():
         kept.kubectl.delete("databasecluster", kept.name, kept.namespace, "--wait=false")
     kept.apply(instances=2)
@@ -74,25 +74,28 @@ def test_a_resource_deleted_while_the_operator_is_away(kept: Cluster, operator: 
     assert kept.database().value("SELECT count(*) FROM facts") == 1000
 
 
-def test_clients_do_not_notice_that_the_operator_is_away(orders: Cluster, operator: Operator, artifacts: Path) -> None:
+def test_clients_are_unaffected_while_the_operator_is_down(
+    orders: Cluster, operator: Operator, artifacts: Path
+) -> None:
     orders.wait_ready()
     with Load(orders.database(), artifacts / "load" / "operator-away.log") as load:
-        calm = load.flowing()
+        steady_since = load.flowing()
         with operator.away():
             load.flowing(more=500)
         orders.wait_ready()
         load.flowing()
         load.stop()
-        seen = load.figures(calm)
-    assert seen.lost == ()
-    assert seen.failed == seen.unknown == 0
+        metrics = load.figures(steady_since)
+    assert metrics.lost == ()
+    assert metrics.failed == metrics.unknown == 0
 
 
-def test_the_warm_second_takes_over_when_the_active_operator_dies(operator: Operator, orders: Cluster) -> None:
+def test_standby_operator_takes_over_when_the_active_one_dies(operator: Operator, orders: Cluster) -> None:
     orders.wait_ready()
-    active = wait("an active operator", lambda: operator.active() or None, timeout=60)  # it was away just before
+    # The previous test stopped the operator.
+    active = wait("an active operator", lambda: operator.active() or None, timeout=60)
     operator.kubectl.run("delete", "pod", active, "-n", operator.namespace, "--grace-period=0", "--force")
     wait("another active operator", lambda: operator.active() not in {active, ""} or None, timeout=90)
     orders.patch({"parameters": {"work_mem": "9MB"}})
-    wait("it acts", lambda: (orders.database().value("SHOW work_mem") == "9MB") or None, timeout=60)
+    wait("the new work_mem", lambda: (orders.database().value("SHOW work_mem") == "9MB") or None, timeout=60)
     assert condition(orders.wait_ready(), "Ready")["status"] == "True"

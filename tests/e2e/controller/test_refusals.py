@@ -1,4 +1,4 @@
-"""Bad input is refused before anything changes, in one sentence that says what, why and what to do."""
+"""Invalid input is rejected before anything changes, with a message that gives the cause and the fix."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from tests.e2e.inside import condition_of, wait_condition
 
 
 @pytest.mark.parametrize(
-    ("spec", "said"),
+    ("spec", "message"),
     [
         ({"replication": {"sync": {"number": 3}}}, "sync.number must be below instances"),
         ({"replication": {"sync": {"mode": "async", "number": 1}}}, "sync.mode async waits for no replica"),
@@ -30,32 +30,34 @@ from tests.e2e.inside import condition_of, wait_condition
     ],
 )
 def test_a_bad_cluster_is_refused_by_the_api_server(
-    kubectl: Kubectl, namespace: str, spec: dict[str, Any], said: str
+    kubectl: Kubectl, namespace: str, spec: dict[str, Any], message: str
 ) -> None:
     with pytest.raises(KubectlError) as refused:
         kubectl.apply(cluster_manifest("bad", **spec), namespace=namespace)
-    assert said in refused.value.said
+    assert message in refused.value.said
     assert kubectl.get("databasecluster", "bad", namespace) is None
 
 
 @pytest.mark.parametrize(
-    ("change", "said"),
+    ("change", "message"),
     [
         ({"instances": 1, "storage": {"size": "512Mi"}}, "size cannot shrink from 1Gi to 512Mi"),
         ({"bootstrap": {"database": "other"}}, "cannot change"),
         ({"version": "16"}, "version 16 is not supported"),
     ],
 )
-def test_a_bad_change_is_refused_and_the_cluster_goes_on(orders: Cluster, change: dict[str, Any], said: str) -> None:
+def test_invalid_change_is_rejected_and_the_cluster_keeps_running(
+    orders: Cluster, change: dict[str, Any], message: str
+) -> None:
     before = orders.wait_ready()["spec"]
     with pytest.raises(KubectlError) as refused:
         orders.patch(change)
-    assert said in refused.value.said
+    assert message in refused.value.said
     assert (orders.get() or {})["spec"] == before
     assert orders.database().value("SELECT 1") == 1
 
 
-def test_a_misspelt_parameter_is_told_in_the_status_and_nothing_restarts(orders: Cluster) -> None:
+def test_misspelt_parameter_is_reported_and_nothing_restarts(orders: Cluster) -> None:
     orders.wait_ready()
     started = orders.database().value("SELECT pg_postmaster_start_time()")
     orders.patch({"parameters": {"work_memm": "8MB"}})
@@ -80,7 +82,7 @@ def _stalled(found: dict[str, Any] | None, word: str) -> dict[str, Any] | None:
 
 
 @pytest.mark.parametrize(
-    ("kind", "spec", "said"),
+    ("kind", "spec", "message"),
     [
         ("BackupSchedule", {"cluster": "x", "cron": "0 2 30 2 *"}, "never fires"),
         ("BackupSchedule", {"cluster": "x", "cron": "often"}, "cron"),
@@ -95,14 +97,14 @@ def _stalled(found: dict[str, Any] | None, word: str) -> dict[str, Any] | None:
     ],
 )
 def test_a_bad_backup_or_restore_is_refused_by_the_api_server(
-    kubectl: Kubectl, namespace: str, kind: str, spec: dict[str, Any], said: str
+    kubectl: Kubectl, namespace: str, kind: str, spec: dict[str, Any], message: str
 ) -> None:
     with pytest.raises(KubectlError) as refused:
         kubectl.apply(resource(kind, "bad", spec), namespace=namespace)
-    assert said in refused.value.said
+    assert message in refused.value.said
 
 
-def test_a_restore_onto_a_running_cluster_without_a_word_is_refused(orders: Cluster) -> None:
+def test_unconfirmed_restore_onto_a_running_cluster_is_rejected(orders: Cluster) -> None:
     orders.wait_ready()
     manifest = resource(
         "Restore", "rash", {"source": {"backup": {"name": "nothing"}}, "target": {"cluster": orders.name}}
@@ -124,17 +126,17 @@ def _failed(found: dict[str, Any] | None) -> dict[str, Any] | None:
     return found if condition(found, "Failed").get("status") == "True" else None
 
 
-def test_a_size_that_the_storage_class_does_not_allow_can_be_taken_back(kubectl: Kubectl, namespace: str) -> None:
+def test_expansion_that_the_storage_class_forbids_can_be_reverted(kubectl: Kubectl, namespace: str) -> None:
     cluster = Cluster(kubectl, namespace, "fixed")
     cluster.apply(instances=1, size="1Gi")
     cluster.wait_ready()
     storage_class = kubectl.need("pvc", "fixed-1", namespace)["spec"]["storageClassName"]
 
-    def allow(growth: bool) -> None:
-        change = json.dumps({"allowVolumeExpansion": growth})
+    def allow_expansion(allowed: bool) -> None:
+        change = json.dumps({"allowVolumeExpansion": allowed})
         kubectl.run("patch", "storageclass", storage_class, "--type", "merge", "-p", change)
 
-    allow(False)
+    allow_expansion(False)
     try:
         cluster.patch({"storage": {"size": "2Gi"}})
         found = wait_condition(cluster, "Ready", "VolumeNotGrown", status="False")
@@ -144,6 +146,6 @@ def test_a_size_that_the_storage_class_does_not_allow_can_be_taken_back(kubectl:
         cluster.patch({"storage": {"size": "1Gi"}})
         cluster.wait_ready()
     finally:
-        allow(True)
+        allow_expansion(True)
     with pytest.raises(KubectlError, match="size cannot shrink from 1Gi to 512Mi"):
         cluster.patch({"storage": {"size": "512Mi"}})

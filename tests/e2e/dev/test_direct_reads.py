@@ -1,4 +1,4 @@
-"""What tests read without starting kubectl is what kubectl would have printed."""
+"""Direct API reads return the same results as kubectl."""
 
 from __future__ import annotations
 
@@ -30,13 +30,15 @@ def direct(ground: Ground) -> reads.Reads:
         ("namespaces", "default", "ignored"),
     ],
 )
-def test_an_object(kubectl: Kubectl, direct: reads.Reads, kind: str, name: str, space: str | None) -> None:
+def test_object_matches_kubectl_output(
+    kubectl: Kubectl, direct: reads.Reads, kind: str, name: str, space: str | None
+) -> None:
     printed = kubectl.run("get", kind, name, *(("-n", space) if space else ()), "-o", "json")
     assert direct.get(kind, name, space) == json.loads(printed)
     assert direct.get(kind, "absent", space) is None
 
 
-def test_a_list(kubectl: Kubectl, direct: reads.Reads) -> None:
+def test_list_matches_kubectl_output(kubectl: Kubectl, direct: reads.Reads) -> None:
     labels = "component=apiserver,provider in (kubernetes)"
     printed = json.loads(kubectl.run("get", "service", "-A", "-l", labels, "-o", "json"))["items"]
     assert len(printed) == 1
@@ -46,7 +48,7 @@ def test_a_list(kubectl: Kubectl, direct: reads.Reads) -> None:
 
 
 @pytest.mark.usefixtures("direct")
-def test_errors_are_kubectls(kubectl: Kubectl) -> None:
+def test_errors_come_from_kubectl(kubectl: Kubectl) -> None:
     with pytest.raises(KubectlError, match="doesn't have a resource type"):
         kubectl.get("unicorn", "one")
     with pytest.raises(KubectlError, match="parse"):

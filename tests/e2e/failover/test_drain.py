@@ -1,4 +1,4 @@
-"""A node is emptied as for its update: kubectl drain, without --force."""
+"""Drain a node as for an upgrade: `kubectl drain`, without `--force`."""
 
 from __future__ import annotations
 
@@ -13,13 +13,15 @@ from dev.clients.product import Cluster
 pytestmark = pytest.mark.usefixtures("lawful")
 
 
-def test_the_primary_s_node_is_drained_under_load(orders: Cluster, kubectl: Kubectl, artifacts: Path) -> None:
+def test_draining_the_primary_node_under_load_loses_no_write(
+    orders: Cluster, kubectl: Kubectl, artifacts: Path
+) -> None:
     orders.wait_ready()
     before = orders.primary
     node = orders.node_of(before)
     uid = orders.pod(before)["metadata"]["uid"]
     with Load(orders.database(), artifacts / "load" / "drain.log") as load:
-        calm = load.flowing()
+        steady_since = load.flowing()
         try:
             kubectl.run(
                 *("drain", node, "--ignore-daemonsets", "--delete-emptydir-data", "--timeout=120s"),
@@ -34,4 +36,4 @@ def test_the_primary_s_node_is_drained_under_load(orders: Cluster, kubectl: Kube
         orders.wait_ready(timeout=240)
         load.flowing()
         load.stop()
-        assert load.figures(calm).lost == ()
+        assert load.figures(steady_since).lost == ()

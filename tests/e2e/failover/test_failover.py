@@ -1,4 +1,4 @@
-"""The primary is lost in every way that matters: writes go on, none that was acknowledged is missing, no hand helps."""
+"""After each kind of primary failure, writes resume automatically and no acknowledged write is lost."""
 
 from __future__ import annotations
 
@@ -28,14 +28,14 @@ def bench(orders: Cluster, nodes: Nodes, artifacts: Path) -> Bench:
     [pytest.param("postmaster-kill", marks=pytest.mark.core), "pod-delete-now", "pod-delete", "pid1-kill", "node-cut"],
 )
 def test_nothing_acknowledged_is_lost_and_the_cluster_heals(bench: Bench, fault: str) -> None:
-    seen = bench.run(FAULTS[fault])
-    assert seen.lost == ()
-    assert not seen.gap.open_end, "writes never came back"
+    metrics = bench.run(FAULTS[fault])
+    assert metrics.lost == ()
+    assert not metrics.gap.open_end, "writes never came back"
     assert bench.healed
 
 
 @pytest.mark.core
-def test_the_write_service_follows(bench: Bench, orders: Cluster) -> None:
+def test_write_service_follows_the_new_primary(bench: Bench, orders: Cluster) -> None:
     before = orders.primary
     assert bench.run(FAULTS["pod-delete-now"]).lost == ()
     assert orders.primary != before
@@ -55,18 +55,18 @@ def test_a_short_volume_stall_keeps_the_primary_and_its_sessions(
     assert result.longest_commit > 5
 
 
-def test_an_api_server_that_is_away_stops_no_write(bench: Bench, orders: Cluster) -> None:
+def test_writes_continue_during_an_api_server_outage(bench: Bench, orders: Cluster) -> None:
     before = orders.primary
-    seen = bench.run(FAULTS["api-down"])
-    assert seen.lost == ()
+    metrics = bench.run(FAULTS["api-down"])
+    assert metrics.lost == ()
     assert orders.primary == before
-    assert not seen.gap.open_end
+    assert not metrics.gap.open_end
 
 
-def test_a_primary_that_crashes_without_an_api_server_goes_on_by_itself(bench: Bench, orders: Cluster) -> None:
+def test_crashed_primary_restarts_during_an_api_server_outage(bench: Bench, orders: Cluster) -> None:
     before = orders.primary
-    seen = bench.run(replace(FAULTS["api-down-crash"], hold=API_AWAY / 2))
-    assert seen.lost == ()
+    metrics = bench.run(replace(FAULTS["api-down-crash"], hold=API_AWAY / 2))
+    assert metrics.lost == ()
     assert orders.primary == before
-    assert not seen.gap.open_end
-    assert seen.gap.seconds < API_AWAY / 3
+    assert not metrics.gap.open_end
+    assert metrics.gap.seconds < API_AWAY / 3

@@ -1,4 +1,4 @@
-"""Clusters that nobody can be elected for go on when somebody says so, and say what that may have cost."""
+"""A cluster that cannot elect a primary resumes after a forced promotion, and reports the possible data loss."""
 
 from __future__ import annotations
 
@@ -16,8 +16,8 @@ from tests.e2e.inside import Inside, condition_of, lose_instances, wait_conditio
 pytestmark = pytest.mark.timeout(600)
 
 
-def _force(cluster: Cluster, instance: str) -> tuple[int, str]:
-    """Exit code and all that the command said."""
+def _force_promote(cluster: Cluster, instance: str) -> tuple[int, str]:
+    """Return the command's exit code and its combined output."""
     command = [sys.executable, "-m", "matriarch.cli.main", "promote", cluster.name, instance, "--force", "--yes"]
     environment = os.environ | {"KUBECONFIG": str(cluster.kubectl.kubeconfig)}
     done = subprocess.run(
@@ -26,22 +26,22 @@ def _force(cluster: Cluster, instance: str) -> tuple[int, str]:
     return done.returncode, done.stdout + done.stderr
 
 
-def _until_done(cluster: Cluster, instance: str) -> str:
-    """Asks again while it is too early: a container that was killed may answer for a moment longer than its Pod."""
+def _force_promote_with_retries(cluster: Cluster, instance: str) -> str:
+    """Retry while the promotion is premature: a killed container may still respond briefly after its Pod is gone."""
 
-    def seen() -> str | None:
-        code, said = _force(cluster, instance)
-        assert not code or "retry in" in said or "still answers and has its data" in said, said
-        return None if code else said
+    def attempt() -> str | None:
+        code, output = _force_promote(cluster, instance)
+        assert not code or "retry in" in output or "still answers and has its data" in output, output
+        return None if code else output
 
-    return wait(f"{instance} to take over by force", seen, timeout=60, show=cluster.describe)
+    return wait(f"{instance} to take over by force", attempt, timeout=60, show=cluster.describe)
 
 
 @pytest.mark.parametrize(
     "comes_back",
-    [pytest.param(False, id="for-good"), pytest.param(True, id="comes-back")],
+    [pytest.param(False, id="permanent"), pytest.param(True, id="comes-back")],
 )
-def test_two_instances_of_which_one_led_alone_and_is_lost(
+def test_forced_promotion_after_losing_a_primary_that_ran_alone(
     kubectl: Kubectl, namespace: str, nodes: Nodes, comes_back: bool
 ) -> None:
     pair = Cluster(kubectl, namespace, "pair")
@@ -49,52 +49,54 @@ def test_two_instances_of_which_one_led_alone_and_is_lost(
     pair.apply(instances=2, scheduling={"spread": [{"topologyKey": "kubernetes.io/hostname", "rule": "required"}]})
     pair.wait_ready(timeout=240)
     lost = pair.primary
-    (left,) = set(pair.instances()) - {lost}
+    (survivor,) = set(pair.instances()) - {lost}
     pair.database().execute("CREATE TABLE kept (what text); INSERT INTO kept VALUES ('before')")
-    away = pair.node_of(left)
-    at = pair.node_of(lost)
-    nodes.cut(away)
+    survivor_node = pair.node_of(survivor)
+    primary_node = pair.node_of(lost)
+    nodes.cut(survivor_node)
     try:
         # If the operator ran on that node, its standby takes over after 45 s.
         wait_condition(pair, "SyncDegraded", "Alone", status="True", timeout=120)
         pair.database().execute("INSERT INTO kept VALUES ('alone')")
-        assert "[PrimaryServes]" in _force(pair, left)[1]
+        assert "[PrimaryServes]" in _force_promote(pair, survivor)[1]
         if comes_back:
-            nodes.cut(at)  # there it leads on, and nobody can tell it
+            nodes.cut(primary_node)  # it keeps running as primary, and cannot learn of the promotion
         else:
             lose_instances(pair, lost)
-        nodes.heal(away)
+        nodes.heal(survivor_node)
         stalled = wait_condition(pair, "Ready", "PrimaryMissing", timeout=180)
-        assert f"`matriarch promote pair {left} --force`" in stalled["message"]
-        assert f"{left} is primary" in _until_done(pair, left)
-        pair.wait_primary(left)
+        assert f"`matriarch promote pair {survivor} --force`" in stalled["message"]
+        assert f"{survivor} is primary" in _force_promote_with_retries(pair, survivor)
+        pair.wait_primary(survivor)
         kept = [what for (what,) in pair.database().rows("SELECT what FROM kept")]
         # Unless its node is cut off, WAL that the lost primary had already sent can arrive once the network heals.
         assert kept == ["before"] or (not comes_back and kept == ["before", "alone"])
         pair.database().execute("INSERT INTO kept VALUES ('after')")
     finally:
-        nodes.heal(away)
-        nodes.heal(at)
+        nodes.heal(survivor_node)
+        nodes.heal(primary_node)
     loss = wait_condition(pair, "PossibleLoss", "ForcedTakeover", status="True")
     assert f"{lost} was replaced by force" in loss["message"]
     pair.wait_ready(timeout=240)
     assert wait_condition(pair, "SyncDegraded", "Synchronous", status="False")
-    assert pair.primary == left
+    assert pair.primary == survivor
     assert Inside(pair, lost).sql("SELECT what FROM kept") == "\n".join([*kept, "after"]), "it follows the new primary"
 
 
-def test_a_lost_quorum_and_clients_that_wait_for_the_next(kubectl: Kubectl, namespace: str, operator: object) -> None:
+def test_forced_promotion_after_quorum_loss_admits_clients_once_a_quorum_exists(
+    kubectl: Kubectl, namespace: str, operator: object
+) -> None:
     trio = Cluster(kubectl, namespace, "trio")
     trio.apply(instances=3, replication={"sync": {"durability": "required"}})
     trio.wait_ready(timeout=240)
     first = trio.primary
-    left, other = sorted(set(trio.instances()) - {first})
+    survivor, other = sorted(set(trio.instances()) - {first})
     trio.database().execute("CREATE TABLE kept (what text); INSERT INTO kept VALUES ('before')")
     lose_instances(trio, first, other)
     wait_condition(trio, "Ready", "QuorumLost", timeout=120)
-    _until_done(trio, left)
-    trio.wait_primary(left, timeout=180)
-    assert trio.status()["leadership"]["mode"] == "quorum", "nobody is let in before a replica holds everything"
+    _force_promote_with_retries(trio, survivor)
+    trio.wait_primary(survivor, timeout=180)
+    assert trio.status()["leadership"]["mode"] == "quorum", "clients must wait until a replica has caught up"
     assert trio.database().value("SELECT what FROM kept") == "before"
     assert "Its last reported WAL position was" in condition_of(trio, "PossibleLoss")["message"]
     trio.wait_ready(timeout=240)

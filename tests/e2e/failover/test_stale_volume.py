@@ -1,4 +1,4 @@
-"""All machines go down, and the primary's volume comes back as it was before: a replica that has everything leads."""
+"""All nodes fail, and the primary's volume returns from an old snapshot. An up-to-date replica is promoted."""
 
 from __future__ import annotations
 
@@ -38,9 +38,7 @@ def mirror(source: Path, target: Path) -> None:
             copy.unlink()
 
 
-def test_a_primary_on_an_old_snapshot_does_not_lead(
-    ground: Ground, nodes: Nodes, orders: Cluster, tmp_path: Path
-) -> None:
+def test_primary_on_an_old_snapshot_is_replaced(ground: Ground, nodes: Nodes, orders: Cluster, tmp_path: Path) -> None:
     assert ground.nodes is not None
     old = orders.primary
     claim = orders.kubectl.need("persistentvolumeclaim", old, orders.namespace)
@@ -62,11 +60,11 @@ def test_a_primary_on_an_old_snapshot_does_not_lead(
     assert orders.primary == old
     end = parse_lsn(Inside(orders, old).sql("SELECT pg_current_wal_flush_lsn()"))
 
-    def told() -> bool:
+    def lease_has_wal_position() -> bool:
         wal = from_manifest(orders.kubectl.need("lease", orders.name, orders.namespace)).state.wal
         return wal is not None and wal.lsn >= end
 
-    wait("a renewal that says how far the WAL is", told, timeout=60)
+    wait("a Lease renewal with the current WAL position", lease_has_wal_position, timeout=60)
 
     names = [f"node{number}" for number in (1, 2, 3)]
     try:
@@ -91,10 +89,10 @@ def test_a_primary_on_an_old_snapshot_does_not_lead(
             show=orders.describe,
         )
 
-    def gets_in() -> bool:
+    def client_sees_all_rows() -> bool:
         try:
             return bool(orders.database().value("SELECT count(*) = 1000 FROM late"))
         except (OSError, TimeoutError):  # every kube-proxy has just started, too
             return False
 
-    wait("a client from outside", gets_in, timeout=120, show=orders.describe)
+    wait("a client from outside", client_sees_all_rows, timeout=120, show=orders.describe)

@@ -1,6 +1,6 @@
-"""A cluster whose backups and WAL go to Google Cloud Storage, and what a Restore brings back from there.
+"""Back up a cluster and its WAL to Google Cloud Storage, and restore it from there.
 
-The server is an emulator: Google's own is never asked (docs/backup/backups.md).
+The server is an emulator. The real service is never contacted (see docs/backup/backups.md).
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from tests.e2e.inside import wait_archived
 pytestmark = [pytest.mark.timeout(900), pytest.mark.beside]
 
 BUCKET = "e2e-gcs"
-END = 300.0  # seconds in which every Backup and Restore here comes to an end, on a busy machine
+TIMEOUT = 300.0  # seconds for each Backup and Restore, on a busy machine
 
 
 def test_backups_of_both_kinds_the_archive_and_a_restore_to_the_latest(
@@ -30,11 +30,11 @@ def test_backups_of_both_kinds_the_archive_and_a_restore_to_the_latest(
     settings = {"stores": [store], "walArchive": {"store": "google"}}
     cluster = Cluster(kubectl, namespace, "ledger")
     cluster.apply(instances=1, backup=settings)
-    cluster.wait_ready(timeout=END)
+    cluster.wait_ready(timeout=TIMEOUT)
     cluster.database().execute("CREATE TABLE t (n int PRIMARY KEY); INSERT INTO t VALUES (1)")
     for method in ("logical", "physical"):
         made = one_shot(
-            kubectl, resource("Backup", method, {"cluster": "ledger", "method": method}), namespace, timeout=END
+            kubectl, resource("Backup", method, {"cluster": "ledger", "method": method}), namespace, timeout=TIMEOUT
         )
         assert made["status"]["phase"] == "Complete", made["status"]
     cluster.database().execute("INSERT INTO t VALUES (2)")
@@ -44,6 +44,6 @@ def test_backups_of_both_kinds_the_archive_and_a_restore_to_the_latest(
         "target": {"cluster": "copy", "overrides": {"instances": 1}},
         "recoveryTarget": {"to": "latest"},
     }
-    restored = one_shot(kubectl, resource("Restore", "back", spec), namespace, timeout=END)
+    restored = one_shot(kubectl, resource("Restore", "back", spec), namespace, timeout=TIMEOUT)
     assert restored["status"]["phase"] == "Complete", restored["status"]
     assert [r[0] for r in Cluster(kubectl, namespace, "copy").database().rows("SELECT n FROM t ORDER BY n")] == [1, 2]

@@ -1,4 +1,4 @@
-"""Volumes that are really full: who has room takes over, writes stop in order, growing heals, nothing is lost."""
+"""Full volumes: a replica with free space takes over, or writes stop cleanly until expansion. No data is lost."""
 
 from __future__ import annotations
 
@@ -16,11 +16,11 @@ pytestmark = [pytest.mark.timeout(600), pytest.mark.beside]
 
 
 def _fill(cluster: Cluster, rows: int = 4, limit: int = 400) -> list[int]:
-    """Inserts rows of 1 MiB that do not compress, `rows` a statement, until it is refused; the ids acknowledged."""
+    """Insert uncompressed 1 MiB rows, `rows` per statement, until an insert fails. Return the acknowledged IDs."""
     database = cluster.database()
     database.execute("CREATE TABLE IF NOT EXISTS filler (id bigserial PRIMARY KEY, data bytea)")
     database.execute("ALTER TABLE filler ALTER data SET STORAGE EXTERNAL")
-    kept: list[int] = []
+    acknowledged: list[int] = []
     for _ in range(limit):
         try:
             found = database.rows(
@@ -29,47 +29,49 @@ def _fill(cluster: Cluster, rows: int = 4, limit: int = 400) -> list[int]:
                 timeout=30,
             )
         except (OSError, TimeoutError, asyncpg.PostgresError, asyncpg.InterfaceError, asyncpg.InternalClientError):
-            return kept
-        kept += [int(r[0]) for r in found]
-    raise AssertionError("it was never full")
+            return acknowledged
+        acknowledged += [int(r[0]) for r in found]
+    raise AssertionError("the volume never filled up")
 
 
-def _holds(cluster: Cluster, kept: list[int]) -> None:
+def _assert_has_rows(cluster: Cluster, acknowledged: list[int]) -> None:
     found = {r[0] for r in cluster.database().rows("SELECT id FROM filler WHERE length(data) = 1048576")}
-    assert set(kept) <= found
+    assert set(acknowledged) <= found
 
 
-def _holds_soon(cluster: Cluster, kept: list[int]) -> None:
-    """The last byte may have ended PostgreSQL, which then starts by its ballast: that takes its time, and no more."""
+def _wait_for_rows(cluster: Cluster, acknowledged: list[int]) -> None:
+    """A full volume may have crashed PostgreSQL, so allow time for it to restart after the ballast is released."""
 
     def read() -> bool | None:
         try:
-            _holds(cluster, kept)
+            _assert_has_rows(cluster, acknowledged)
         except (OSError, TimeoutError, asyncpg.PostgresError, asyncpg.InterfaceError, asyncpg.InternalClientError):
             return None
         return True
 
-    wait("reads go on", read, timeout=90, show=cluster.describe)
+    wait("a successful read", read, timeout=90, show=cluster.describe)
 
 
-def test_a_full_cluster_stops_writes_says_so_and_grows(kubectl: Kubectl, namespace: str) -> None:
+def test_full_cluster_stops_writes_reports_it_and_recovers_after_expansion(kubectl: Kubectl, namespace: str) -> None:
     cluster = Cluster(kubectl, namespace, "full")
     cluster.apply(size="300Mi")
     cluster.wait_ready(timeout=240)
     ballast = Inside(cluster, cluster.primary).run("stat", "-c", "%s %b", f"{VOLUME}/ballast").split()
     assert int(ballast[0]) == 32 * MB
-    assert int(ballast[1]) * 512 >= 32 * MB, "its blocks are really taken"
+    assert int(ballast[1]) * 512 >= 32 * MB, "the ballast must not be sparse"
     cluster.database().execute("CREATE TABLE unneeded (i int)")
-    kept = _fill(cluster)
-    assert kept
+    acknowledged = _fill(cluster)
+    assert acknowledged
     found = wait_condition(cluster, "Ready", "VolumeFull", timeout=60)
     assert "spec.storage.size" in found["message"]
     assert condition_of(cluster, "Stalled")["status"] == "True"
     assert condition_of(cluster, "Available")["status"] == "False"
-    _holds_soon(cluster, kept)  # reads go on
+    _wait_for_rows(cluster, acknowledged)  # reads still work
     libpq = ("psql", "-XAtq", "-v", "ON_ERROR_STOP=1", "-d", cluster.credentials()["uri-libpq"])
     inside = Inside(cluster, cluster.primary)
-    assert int(inside.run(*libpq, "-c", "SELECT count(*) FROM filler")) >= len(kept), "libpq's clients get in, too"
+    assert int(inside.run(*libpq, "-c", "SELECT count(*) FROM filler")) >= len(acknowledged), (
+        "libpq clients must connect"
+    )
     inside.run(*libpq, "-c", "SET default_transaction_read_only = off", "-c", "DROP TABLE unneeded")
     with pytest.raises(asyncpg.ReadOnlySQLTransactionError):
         cluster.database().execute("INSERT INTO filler (data) VALUES ('x')")
@@ -78,14 +80,14 @@ def test_a_full_cluster_stops_writes_says_so_and_grows(kubectl: Kubectl, namespa
     cluster.patch({"storage": {"size": "700Mi"}})
     cluster.wait_ready(timeout=120)
     cluster.database().execute("INSERT INTO filler (data) VALUES ('x')")
-    _holds(cluster, kept)
+    _assert_has_rows(cluster, acknowledged)
     inside = Inside(cluster, cluster.primary)
     wait("the ballast again", lambda: inside.run("stat", "-c", "%s", f"{VOLUME}/ballast") or None, timeout=30)
     settings = inside.sql("SELECT pg_size_bytes(current_setting('max_slot_wal_keep_size')) / 1048576")
-    assert int(settings) > 100, "WAL that slots may keep follows the volume"
+    assert int(settings) > 100, "the slots' WAL limit must grow with the volume"
 
 
-def test_the_primary_hands_over_to_a_replica_that_has_room(kubectl: Kubectl, namespace: str) -> None:
+def test_primary_switches_over_to_a_replica_with_free_space(kubectl: Kubectl, namespace: str) -> None:
     cluster = Cluster(kubectl, namespace, "room")
     cluster.apply(size="500Mi")
     cluster.wait_ready(timeout=240)
@@ -104,12 +106,12 @@ def test_the_primary_hands_over_to_a_replica_that_has_room(kubectl: Kubectl, nam
     assert cluster.database().value("SELECT count(*) FROM t") == 1001
 
 
-def test_a_single_instance_that_ended_for_want_of_room_starts_by_its_ballast(kubectl: Kubectl, namespace: str) -> None:
-    """A stranger takes the last byte at once, so PostgreSQL finds no room for its log and ends."""
+def test_single_instance_restarts_on_a_full_volume_by_releasing_its_ballast(kubectl: Kubectl, namespace: str) -> None:
+    """An unrelated file suddenly fills the volume, so PostgreSQL cannot write WAL and crashes."""
     cluster = Cluster(kubectl, namespace, "lone")
     cluster.apply(size="300Mi", instances=1)
     cluster.wait_ready(timeout=240)
-    kept = []
+    acknowledged = []
     database = cluster.database()
     database.execute("CREATE TABLE filler (id bigserial PRIMARY KEY, data bytea)")
     inside = Inside(cluster, "lone-1")
@@ -118,7 +120,7 @@ def test_a_single_instance_that_ended_for_want_of_room_starts_by_its_ballast(kub
         OSError, TimeoutError, asyncpg.PostgresError, asyncpg.InterfaceError, asyncpg.InternalClientError
     ):
         for _ in range(100):
-            kept += [
+            acknowledged += [
                 int(r[0])
                 for r in database.rows(
                     "INSERT INTO filler (data) SELECT convert_to(repeat(md5(random()::text), 32768), 'UTF8') "
@@ -126,9 +128,9 @@ def test_a_single_instance_that_ended_for_want_of_room_starts_by_its_ballast(kub
                 )
             ]
     wait_condition(cluster, "Ready", "VolumeFull", timeout=90)
-    _holds(cluster, kept)
+    _assert_has_rows(cluster, acknowledged)
     cluster.patch({"storage": {"size": "600Mi"}})
     cluster.wait_ready(timeout=120)
-    _holds(cluster, kept)
+    _assert_has_rows(cluster, acknowledged)
     cluster.database().execute("INSERT INTO filler (data) VALUES ('x')")
     inside.vacate()

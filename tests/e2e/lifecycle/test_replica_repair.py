@@ -19,9 +19,11 @@ pytestmark = pytest.mark.timeout(600)
 
 
 @pytest.fixture(scope="module")
-def sick(kubectl: Kubectl, operator: object) -> Iterator[Cluster]:
-    """A cluster of its own, with volumes on which little WAL may be kept, and a replica for each new copy: a second one
-    of the same instance would have to wait."""
+def cluster(kubectl: Kubectl, operator: object) -> Iterator[Cluster]:
+    """A dedicated cluster whose small volumes retain little WAL.
+
+    Each re-clone test gets its own replica, because a second re-clone of the same instance would be delayed.
+    """
     namespace = f"doctor-{uuid.uuid4().hex[:6]}"
     kubectl.apply({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": namespace}})
     cluster = Cluster(kubectl, namespace, "sick")
@@ -34,7 +36,7 @@ def sick(kubectl: Kubectl, operator: object) -> Iterator[Cluster]:
 
 
 def _replicas(cluster: Cluster) -> list[Inside]:
-    """Those alone on their node first: a node may be cut off without taking another one along."""
+    """Return the replicas, starting with those that are alone on their node and so can be partitioned individually."""
     cluster.wait_ready(timeout=240)
     primary = cluster.primary
     names = [str(i["name"]) for i in cluster.status()["instanceStatuses"]]
@@ -43,91 +45,93 @@ def _replicas(cluster: Cluster) -> list[Inside]:
     return [Inside(cluster, n) for n in alone if n != primary]
 
 
-def _follows(cluster: Cluster, replica: Inside, timeout: float = 120) -> None:
-    """It has what is written now, and the whole cluster is well."""
+def _wait_until_healthy(cluster: Cluster, replica: Inside, timeout: float = 120) -> None:
+    """Wait until the replica has replayed a new write and the whole cluster is healthy."""
     cluster.database().execute("INSERT INTO t VALUES (1)")
-    wanted = cluster.database().value("SELECT count(*) FROM t")
+    expected = cluster.database().value("SELECT count(*) FROM t")
 
-    def has() -> bool | None:
+    def has_rows() -> bool | None:
         with contextlib.suppress(Exception):
-            return int(replica.sql("SELECT count(*) FROM t")) >= wanted or None
+            return int(replica.sql("SELECT count(*) FROM t")) >= expected or None
         return None
 
-    wait(f"{replica.instance} follows", has, timeout=timeout, show=cluster.describe)
+    wait(f"{replica.instance} follows", has_rows, timeout=timeout, show=cluster.describe)
     wait_condition(cluster, "ReplicasHealthy", "NothingFound", status="True", timeout=60)
     cluster.wait_ready(timeout=120)
 
 
-def test_a_replica_whose_wal_is_gone_is_copied_anew(sick: Cluster, nodes: Nodes) -> None:
-    replica = _replicas(sick)[0]
+def test_replica_whose_wal_is_gone_is_recloned(cluster: Cluster, nodes: Nodes) -> None:
+    replica = _replicas(cluster)[0]
     before = replica.status()["incarnation"]
-    node = sick.node_of(replica.instance)
+    node = cluster.node_of(replica.instance)
     reached = parse_lsn(replica.sql("SELECT pg_last_wal_receive_lsn()"))
     nodes.cut(node)
     try:
-        primary = Inside(sick, sick.primary)
-        for _ in range(14):  # more than the slot may keep, in a volume that has room for it
+        primary = Inside(cluster, cluster.primary)
+        for _ in range(14):  # more WAL than the slot may retain, but less than the volume holds
             primary.sql("SELECT pg_switch_wal(), pg_logical_emit_message(false, 'x', repeat('x', 200000), true)")
-        wait("its WAL is gone", lambda: _oldest(primary) > reached or None, timeout=60)
+        wait("its WAL is gone", lambda: _oldest_wal_lsn(primary) > reached or None, timeout=60)
     finally:
         nodes.heal(node)
-    # A small database is copied within seconds: the events say why, a condition may be too short to be seen.
+    # A small database is cloned within seconds, so polling could miss the condition. The Events record the cause.
     wait("another copy", lambda: replica.status().get("incarnation") not in (None, "", before) or None, timeout=200)
-    _follows(sick, replica)
-    assert any("WAL" in m for m in events(sick, "ReplicaRepair"))
-    assert len(events(sick, "ReplicaCopied")) >= 2, "begun and ended"
+    _wait_until_healthy(cluster, replica)
+    assert any("WAL" in m for m in events(cluster, "ReplicaRepair"))
+    assert len(events(cluster, "ReplicaCopied")) >= 2, "expected Events for the start and the end"
 
 
-def _oldest(primary: Inside) -> int:
-    """Where the oldest WAL begins that the primary has."""
+def _oldest_wal_lsn(primary: Inside) -> int:
+    """Return the start of the primary's oldest WAL segment."""
     primary.sql("CHECKPOINT")
     return segment_start(primary.sql("SELECT min(name) FROM pg_ls_waldir() WHERE length(name) = 24", "postgres"))
 
 
-def test_a_standby_that_crashes_in_recovery_is_copied_anew(sick: Cluster) -> None:
+def test_standby_that_crashes_in_recovery_is_recloned(cluster: Cluster) -> None:
     """A file that its recovery needs cannot be opened any more, as on a broken disk."""
-    replica = _replicas(sick)[1]
+    replica = _replicas(cluster)[1]
     before = replica.status()["incarnation"]
-    sick.database().execute("INSERT INTO t SELECT generate_series(1, 1000)")
+    cluster.database().execute("INSERT INTO t SELECT generate_series(1, 1000)")
     file = replica.sql("SELECT pg_relation_filepath('t')")
     replica.run("chmod", "000", f"{VOLUME}/pgdata/{file}")
     replica.signal("startup", signal.SIGKILL)
     wait("another copy", lambda: replica.status().get("incarnation") not in (None, "", before) or None, timeout=200)
-    _follows(sick, replica)
-    assert any("exited" in m for m in events(sick, "ReplicaRepair"))
+    _wait_until_healthy(cluster, replica)
+    assert any("exited" in m for m in events(cluster, "ReplicaRepair"))
 
 
-def test_a_data_directory_that_cannot_be_read_is_copied_anew(sick: Cluster) -> None:
-    replica = _replicas(sick)[2]
+def test_unreadable_data_directory_is_recloned(cluster: Cluster) -> None:
+    replica = _replicas(cluster)[2]
     before = replica.status()["incarnation"]
     replica.run("rm", f"{VOLUME}/pgdata/global/pg_control")
     replica.signal("startup", signal.SIGKILL)
     wait("another copy", lambda: replica.status().get("incarnation") not in (None, "", before) or None, timeout=200)
-    _follows(sick, replica)
+    _wait_until_healthy(cluster, replica)
 
 
-def test_a_paused_replay_is_resumed(sick: Cluster) -> None:
-    replica = _replicas(sick)[0]
+def test_a_paused_replay_is_resumed(cluster: Cluster) -> None:
+    replica = _replicas(cluster)[0]
     before = replica.status()["incarnation"]
     replica.sql("SELECT pg_wal_replay_pause()")
     wait(
         "the repair",
-        lambda: any("paused" in m and replica.instance in m for m in events(sick, "ReplicaRepair")) or None,
+        lambda: any("paused" in m and replica.instance in m for m in events(cluster, "ReplicaRepair")) or None,
         timeout=120,
     )
-    _follows(sick, replica)
+    _wait_until_healthy(cluster, replica)
     assert replica.status()["incarnation"] == before
 
 
-def test_a_receiver_that_stands_still_costs_a_restart_and_no_copy(sick: Cluster) -> None:
-    replica = _replicas(sick)[0]
+def test_stalled_wal_receiver_causes_a_restart_and_no_reclone(cluster: Cluster) -> None:
+    replica = _replicas(cluster)[0]
     before = replica.status()["incarnation"]
     replica.signal("walreceiver", signal.SIGSTOP)
-    sick.database().execute("INSERT INTO t VALUES (2)")
+    cluster.database().execute("INSERT INTO t VALUES (2)")
     wait(
         "the repair",
-        lambda: any("remedy: restart." in m and replica.instance in m for m in events(sick, "ReplicaRepair")) or None,
+        lambda: (
+            any("remedy: restart." in m and replica.instance in m for m in events(cluster, "ReplicaRepair")) or None
+        ),
         timeout=150,
     )
-    _follows(sick, replica)
+    _wait_until_healthy(cluster, replica)
     assert replica.status()["incarnation"] == before

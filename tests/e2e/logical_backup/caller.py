@@ -14,7 +14,7 @@ from dev.clients.kubectl import wait
 BUCKET = "e2e-web"
 NAME = "matriarch-web"
 BACKUPS = "/api/database/backup"
-END = 300.0  # seconds in which every backup and restore here comes to an end, on a busy machine
+TIMEOUT = 300.0  # seconds for each backup and restore, on a busy machine
 
 
 @dataclass(frozen=True)
@@ -47,10 +47,10 @@ class Caller:
         status, made = self.ask("POST", path, body)
         assert status == 202, made
 
-        def seen() -> dict[str, Any] | None:
+        def poll() -> dict[str, Any] | None:
             _, found = self.ask("GET", made["watch"])
             return found if found["state"] in ("Complete", "Failed") else None
 
-        found = wait(f"the end of {made['watch']}", seen, timeout=END)
+        found = wait(f"the end of {made['watch']}", poll, timeout=TIMEOUT)
         assert found["state"] == "Complete", found
         return found

@@ -1,4 +1,4 @@
-"""Backups that are restored: a real Kubernetes, a real S3 server, and things that are killed in the middle."""
+"""Logical backups and restores on a real Kubernetes and S3 server, including failures during a backup."""
 
 from __future__ import annotations
 
@@ -23,13 +23,13 @@ from tests.e2e.fixtures import Operator
 from tests.e2e.operations import application
 
 BUCKET = "e2e-backups"
-ABSENT = "e2e-no-such-bucket"
-END = 300.0  # seconds in which every Backup and Restore here comes to an end, on a busy machine
+MISSING_BUCKET = "e2e-no-such-bucket"
+TIMEOUT = 300.0  # seconds for each Backup and Restore, on a busy machine
 
 
 @dataclass(frozen=True)
 class Shop:
-    """A cluster of two instances with CodePal's data and three stores: a good one and two that lack something."""
+    """A two-instance cluster with CodePal's data and three stores: working, without a bucket, and without a Secret."""
 
     kubectl: Kubectl
     namespace: str
@@ -38,8 +38,8 @@ class Shop:
     prefix: str
 
     def backup(self, name: str, **spec: Any) -> Object:
-        """Made and waited for."""
-        return one_shot(self.kubectl, self.manifest(name, **spec), self.namespace, timeout=END)
+        """Create a Backup, and wait until it completes."""
+        return one_shot(self.kubectl, self.manifest(name, **spec), self.namespace, timeout=TIMEOUT)
 
     def start(self, name: str, **spec: Any) -> None:
         self.kubectl.apply(self.manifest(name, **spec), namespace=self.namespace)
@@ -48,11 +48,11 @@ class Shop:
         return resource("Backup", name, {"cluster": self.cluster.name, **spec})
 
     def ended(self, kind: str, name: str) -> Object:
-        """At its end, good or bad."""
+        """Wait until the resource has completed or failed, and return it."""
         return wait(
-            f"{kind} {name} at its end",
-            lambda: found if (found := self.get(kind, name)) and _over(found) else None,
-            timeout=END,
+            f"{kind} {name} to finish",
+            lambda: found if (found := self.get(kind, name)) and _is_finished(found) else None,
+            timeout=TIMEOUT,
             show=lambda: str((self.get(kind, name) or {}).get("status")),
         )
 
@@ -60,7 +60,7 @@ class Shop:
         return self.kubectl.get(kind, name, self.namespace)
 
     def objects(self, part: str = "") -> list[str]:
-        """Objects of this cluster in the bucket, but the log of deletions."""
+        """Return the keys of this cluster's objects in the bucket, except for tombstones."""
         pages = self.server.client().get_paginator("list_objects_v2").paginate(Bucket=BUCKET, Prefix=self.prefix)
         keys = [o["Key"] for page in pages for o in page.get("Contents", [])]
         return [key for key in keys if part in key and "/tombstones/" not in key]
@@ -68,15 +68,15 @@ class Shop:
     def running_pod(self, backup: str) -> str:
         """The pod of a Backup's Job, once it runs."""
 
-        def seen() -> str | None:
+        def find_pod() -> str | None:
             job = ((self.get("Backup", backup) or {}).get("status") or {}).get("job")
             pods = self.kubectl.list("pod", self.namespace, f"batch.kubernetes.io/job-name={job}") if job else []
             return next((p["metadata"]["name"] for p in pods if p["status"].get("phase") == "Running"), None)
 
-        return wait(f"a running pod of Backup {backup}", seen, timeout=END)
+        return wait(f"a running pod of Backup {backup}", find_pod, timeout=TIMEOUT)
 
 
-def _over(found: Object) -> bool:
+def _is_finished(found: Object) -> bool:
     return holds(found, "Complete") or holds(found, "Failed")
 
 
@@ -105,11 +105,11 @@ def shop(ground: dev_cluster.Ground, kubectl: Kubectl, operator: Operator) -> It
     cluster = Cluster(kubectl, namespace, "shop")
     stores = [
         s3_store("offsite", BUCKET, server.endpoint, "s3", prefix),
-        s3_store("no-bucket", ABSENT, server.endpoint, "s3"),
+        s3_store("no-bucket", MISSING_BUCKET, server.endpoint, "s3"),
         s3_store("no-secret", BUCKET, server.endpoint, "later", f"{prefix}-later"),
     ]
     cluster.apply(instances=2, backup={"stores": stores})
-    cluster.wait_ready(timeout=END)
+    cluster.wait_ready(timeout=TIMEOUT)
 
     _fill(cluster.database())
     yield Shop(kubectl, namespace, server, cluster, prefix)
@@ -118,7 +118,7 @@ def shop(ground: dev_cluster.Ground, kubectl: Kubectl, operator: Operator) -> It
 
 
 def _fill(database: Database) -> None:
-    """CodePal's rows; from the start again when a failover comes between, as it may on a machine that is overloaded."""
+    """Load CodePal's data. Start over after a failover, which can happen on an overloaded machine."""
 
     async def fill(connection: Any) -> None:
         await connection.execute("DROP SCHEMA public CASCADE; CREATE SCHEMA public")
@@ -131,7 +131,7 @@ def _fill(database: Database) -> None:
 
     for attempts_left in (2, 1, 0):
         try:
-            database.run(fill, timeout=END)
+            database.run(fill, timeout=TIMEOUT)
         except (OSError, asyncpg.PostgresError, asyncpg.InterfaceError, asyncpg.InternalClientError):
             if not attempts_left:
                 raise
@@ -152,7 +152,7 @@ def restore_manifest(name: str, source: Object, target: str, **more: Any) -> Obj
     return resource("Restore", name, {"source": source, "target": {"cluster": target, **overrides}, **more})
 
 
-def test_a_backup_by_hand_reads_a_replica_and_is_unreadable_in_the_store(shop: Shop) -> None:
+def test_manual_backup_reads_a_replica_and_is_encrypted(shop: Shop) -> None:
     backup = shop.backup("by-hand")
     status = backup["status"]
     assert status["tables"] == 10
@@ -174,12 +174,12 @@ def test_a_backup_by_hand_reads_a_replica_and_is_unreadable_in_the_store(shop: S
 
 @pytest.mark.core
 @pytest.mark.beside
-def test_restored_into_a_new_cluster_every_table_is_the_same(shop: Shop) -> None:
+def test_restore_into_a_new_cluster_reproduces_every_table(shop: Shop) -> None:
     shop.backup("for-new")
     before = fingerprints(shop.cluster.database())
     shop.cluster.database().execute("UPDATE \"User\" SET name = name || ' later'")
     manifest = restore_manifest("to-new", {"backup": {"name": "for-new"}}, "copy")
-    restore = one_shot(shop.kubectl, manifest, shop.namespace, timeout=2 * END)
+    restore = one_shot(shop.kubectl, manifest, shop.namespace, timeout=2 * TIMEOUT)
     copy = Cluster(shop.kubectl, shop.namespace, "copy")
     assert fingerprints(copy.database()) == before
     assert restore["status"]["verification"]["tables"] == len(before)
@@ -195,38 +195,38 @@ def test_restored_into_a_new_cluster_every_table_is_the_same(shop: Shop) -> None
 
 
 class Writer(threading.Thread):
-    """Writes until it is sent away. `acknowledged`: what it was told is safe; `tried`: the last one that it sent."""
+    """Inserts increasing numbers until it is disconnected, and records which commits were acknowledged."""
 
     def __init__(self, database: Database) -> None:
         super().__init__(daemon=True)
         self.database = database
         self.acknowledged: list[int] = []
-        self.tried = 0
-        self.said = ""
+        self.last_sent = 0
+        self.error = ""
 
     def run(self) -> None:
         async def write(connection: Any) -> None:
             while True:
-                self.tried += 1
-                await connection.execute("INSERT INTO written VALUES ($1)", self.tried)
-                self.acknowledged.append(self.tried)
+                self.last_sent += 1
+                await connection.execute("INSERT INTO written VALUES ($1)", self.last_sent)
+                self.acknowledged.append(self.last_sent)
                 await asyncio.sleep(0.02)
 
         try:
-            self.database.run(write, timeout=2 * END)
+            self.database.run(write, timeout=2 * TIMEOUT)
         except (OSError, asyncpg.PostgresError, asyncpg.InterfaceError, asyncpg.InternalClientError) as error:
-            self.said = str(error)
+            self.error = str(error)
 
 
-def test_restored_in_place_after_a_safety_backup_that_has_all_that_was_acknowledged(shop: Shop) -> None:
+def test_in_place_restore_takes_a_safety_backup_with_all_acknowledged_writes(shop: Shop) -> None:
     database = shop.cluster.database()
     database.execute("CREATE TABLE written (n int primary key)")
     shop.kubectl.apply(application(2), namespace=shop.namespace)
     database.execute('CREATE TABLE IF NOT EXISTS "marks" (id int primary key, what text)')
     database.execute("INSERT INTO marks VALUES (1, 'before') ON CONFLICT DO NOTHING")
-    made = shop.backup("for-place", format="directory", jobs=8, maxRate="4Mi")["status"]
-    took = datetime.fromisoformat(made["finishedAt"]) - datetime.fromisoformat(made["startedAt"])
-    assert took.total_seconds() >= made["sizeBytes"] / (4 << 20) - 2, "eight sessions took more than one may"
+    status = shop.backup("for-place", format="directory", jobs=8, maxRate="4Mi")["status"]
+    took = datetime.fromisoformat(status["finishedAt"]) - datetime.fromisoformat(status["startedAt"])
+    assert took.total_seconds() >= status["sizeBytes"] / (4 << 20) - 2, "the eight sessions together exceeded maxRate"
     before = fingerprints(database)
     database.execute("UPDATE marks SET what = 'a mistake'; DELETE FROM \"Session\"")
     source = {"backup": {"name": "for-place"}}
@@ -235,14 +235,14 @@ def test_restored_in_place_after_a_safety_backup_that_has_all_that_was_acknowled
             restore_manifest("mistyped", source, "shop", inPlace={"confirm": "Shop"}), namespace=shop.namespace
         )
     assert database.value("SELECT what FROM marks") == "a mistake"
-    chosen = {"confirm": "shop", "applicationSelector": {"matchLabels": {"app": "works"}}}
+    in_place = {"confirm": "shop", "applicationSelector": {"matchLabels": {"app": "works"}}}
     writer = Writer(database)
     writer.start()
     wait("some writes", lambda: len(writer.acknowledged) > 20 or None, timeout=60)
-    manifest = restore_manifest("in-place", source, "shop", inPlace=chosen)
-    restore = one_shot(shop.kubectl, manifest, shop.namespace, timeout=2 * END)
+    manifest = restore_manifest("in-place", source, "shop", inPlace=in_place)
+    restore = one_shot(shop.kubectl, manifest, shop.namespace, timeout=2 * TIMEOUT)
     writer.join(30)
-    assert not writer.is_alive(), "nobody sent it away"
+    assert not writer.is_alive(), "the writer was not disconnected"
     assert fingerprints(shop.cluster.database()) == before
     safety = shop.get("Backup", restore["status"]["safetyBackup"])
     assert holds(safety, "Complete")
@@ -252,24 +252,24 @@ def test_restored_in_place_after_a_safety_backup_that_has_all_that_was_acknowled
         "start-application",
     ]  # fmt: skip
     databases = {row[0] for row in shop.cluster.database().rows("SELECT datname FROM pg_database")}
-    assert databases == {"postgres", "template0", "template1", "app"}, "something temporary is left"
-    works = shop.kubectl.need("Deployment", "works", shop.namespace)
-    assert works["spec"]["replicas"] == 2
-    assert "matriarch.dev/stopped-by" not in works["metadata"]["labels"]
+    assert databases == {"postgres", "template0", "template1", "app"}, "a temporary database remains"
+    deployment = shop.kubectl.need("Deployment", "works", shop.namespace)
+    assert deployment["spec"]["replicas"] == 2
+    assert "matriarch.dev/stopped-by" not in deployment["metadata"]["labels"]
 
-    # And back again: whatever was acknowledged is there.
+    # Restoring the safety backup brings back every acknowledged write.
     source = {"backup": {"name": restore["status"]["safetyBackup"]}}
     manifest = restore_manifest("back-again", source, "shop", inPlace={"confirm": "shop"})
-    one_shot(shop.kubectl, manifest, shop.namespace, timeout=2 * END)
-    there = {row[0] for row in shop.cluster.database().rows("SELECT n FROM written")}
-    assert set(writer.acknowledged) <= there <= {*writer.acknowledged, writer.tried}
+    one_shot(shop.kubectl, manifest, shop.namespace, timeout=2 * TIMEOUT)
+    restored_rows = {row[0] for row in shop.cluster.database().rows("SELECT n FROM written")}
+    assert set(writer.acknowledged) <= restored_rows <= {*writer.acknowledged, writer.last_sent}
     assert shop.cluster.database().value("SELECT what FROM marks") == "a mistake"
     shop.kubectl.delete("deployment", "works", shop.namespace)
 
 
-def test_with_nothing_but_the_store_and_the_key_and_not_with_another_key(shop: Shop, namespace: str) -> None:
+def test_restore_needs_only_the_store_and_the_correct_key(shop: Shop, namespace: str) -> None:
     backup = shop.backup("for-store")
-    wanted = fingerprints(shop.cluster.database())
+    expected = fingerprints(shop.cluster.database())
     key = shop.kubectl.secret("shop-backup-key", shop.namespace)["key"]
     _credentials(shop.kubectl, namespace, "s3", shop.server)
     for name, value in (("right", key), ("wrong", "AAECAwQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh8=")):
@@ -287,12 +287,12 @@ def test_with_nothing_but_the_store_and_the_key_and_not_with_another_key(shop: S
     assert backup["status"]["keyId"] in condition(failed, "Failed")["message"]
     assert elsewhere.get("DatabaseCluster", "never") is None
     right = restore_manifest("right", {"store": {**store, "keySecret": {"name": "right"}}}, "rescued")
-    done = one_shot(shop.kubectl, right, namespace, timeout=2 * END)
-    assert done["status"]["backupName"] == backup["status"]["backupName"], "the newest one"
-    assert fingerprints(elsewhere.cluster.database()) == wanted
+    done = one_shot(shop.kubectl, right, namespace, timeout=2 * TIMEOUT)
+    assert done["status"]["backupName"] == backup["status"]["backupName"], "the newest backup must be used"
+    assert fingerprints(elsewhere.cluster.database()) == expected
 
 
-def test_one_changed_byte_is_found_before_anything_is_made(shop: Shop) -> None:
+def test_corrupted_byte_is_detected_before_a_cluster_is_created(shop: Shop) -> None:
     backup = shop.backup("to-be-altered")
     client = shop.server.client()
     key = backup["status"]["location"].removeprefix(f"s3://{BUCKET}/")
@@ -307,27 +307,27 @@ def test_one_changed_byte_is_found_before_anything_is_made(shop: Shop) -> None:
     assert shop.get("DatabaseCluster", "never") is None
 
 
-def test_what_is_missing_is_named(shop: Shop) -> None:
+def test_missing_bucket_and_secret_are_named(shop: Shop) -> None:
     shop.start("nowhere", store="no-bucket")
     failed = condition(shop.ended("Backup", "nowhere"), "Failed")
     assert failed["reason"] == "BucketMissing"
-    assert ABSENT in failed["message"]
+    assert MISSING_BUCKET in failed["message"]
     shop.start("waits", store="no-secret")
 
-    def told() -> Object | None:
+    def missing_secret_condition() -> Object | None:
         ready = condition(shop.get("Backup", "waits"), "Ready")
         return ready if ready.get("reason") == "MissingSecret" else None
 
-    ready = wait("the missing Secret named", told, timeout=60)
+    ready = wait("the missing Secret named", missing_secret_condition, timeout=60)
     assert "Secret later does not exist" in ready["message"]
     assert (shop.get("Backup", "waits") or {})["status"].get("job") is None
     _credentials(shop.kubectl, shop.namespace, "later", shop.server)
     assert holds(shop.ended("Backup", "waits"), "Complete")
 
 
-def test_a_job_s_pod_killed_in_the_middle_leaves_one_backup(shop: Shop) -> None:
+def test_killing_the_job_pod_during_a_backup_yields_one_backup(shop: Shop) -> None:
     before = len(shop.objects("/manifests/"))
-    shop.server.freeze()  # so that it is in the middle
+    shop.server.freeze()  # keeps the backup from finishing
     try:
         shop.start("killed")
         pod = shop.running_pod("killed")
@@ -356,7 +356,7 @@ def test_s3_killed_in_the_middle_leaves_one_backup(shop: Shop) -> None:
     assert len(shop.objects("/manifests/")) == before + 1
 
 
-def test_two_at_once_run_one_after_the_other(shop: Shop) -> None:
+def test_concurrent_backups_run_sequentially(shop: Shop) -> None:
     shop.kubectl.apply(shop.manifest("one"), shop.manifest("two"), namespace=shop.namespace)
     times = []
     for name in ("one", "two"):
@@ -367,28 +367,32 @@ def test_two_at_once_run_one_after_the_other(shop: Shop) -> None:
     assert first[1] <= second[0]
 
 
-def test_a_schedule_backs_up_by_the_clock_and_removes_what_is_too_old(shop: Shop) -> None:
+def test_schedule_takes_backups_and_deletes_expired_ones(shop: Shop) -> None:
     spec = {"cluster": shop.cluster.name, "cron": "* * * * *", "retention": {"count": 1}}
     shop.kubectl.apply(resource("BackupSchedule", "minutely", spec), namespace=shop.namespace)
 
-    def made() -> list[Object]:
+    def scheduled_backups() -> list[Object]:
         found = shop.kubectl.list("backup", shop.namespace, "matriarch.dev/schedule=minutely")
         return sorted(found, key=lambda b: b["metadata"]["name"])
 
     try:
-        first = wait("a scheduled backup", lambda: next((b for b in made() if holds(b, "Complete")), None), timeout=END)
-        gone = first["status"]["id"]
-        assert shop.objects(gone)
-        wait("the first one removed from the store", lambda: not shop.objects(gone), timeout=END)
+        first = wait(
+            "a scheduled backup",
+            lambda: next((b for b in scheduled_backups() if holds(b, "Complete")), None),
+            timeout=TIMEOUT,
+        )
+        first_id = first["status"]["id"]
+        assert shop.objects(first_id)
+        wait("the first one removed from the store", lambda: not shop.objects(first_id), timeout=TIMEOUT)
         wait(
             "its record removed",
-            lambda: first["metadata"]["name"] not in [b["metadata"]["name"] for b in made()],
+            lambda: first["metadata"]["name"] not in [b["metadata"]["name"] for b in scheduled_backups()],
             timeout=60,
         )
     finally:
         suspend = {"spec": {"suspend": True}}
         shop.kubectl.patch("backupschedule", "minutely", shop.namespace, suspend)
-    kept = [b for b in made() if holds(b, "Complete")]
+    kept = [b for b in scheduled_backups() if holds(b, "Complete")]
     assert kept
     assert shop.objects(kept[-1]["status"]["id"]), "the newest one has to stay"
     schedule = shop.get("BackupSchedule", "minutely")

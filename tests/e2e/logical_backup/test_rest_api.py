@@ -12,7 +12,7 @@ from dev.clients.product import Cluster, s3_store
 from dev.clusters import cluster as dev_cluster
 from tests.e2e.fixtures import Operator
 from tests.e2e.inside import VOLUME, Inside
-from tests.e2e.logical_backup.caller import BACKUPS, BUCKET, END, NAME, Caller
+from tests.e2e.logical_backup.caller import BACKUPS, BUCKET, NAME, TIMEOUT, Caller
 
 pytestmark = [pytest.mark.timeout(1200), pytest.mark.beside]
 
@@ -31,7 +31,7 @@ def editor(kubectl: Kubectl, namespace: str, operator: Operator) -> Caller:
     )
 
 
-def test_a_lost_table_comes_back_by_two_requests(
+def test_lost_table_is_recovered_with_a_backup_and_a_restore_request(
     ground: dev_cluster.Ground, kubectl: Kubectl, namespace: str, operator: Operator
 ) -> None:
     server = ground.s3()
@@ -43,7 +43,7 @@ def test_a_lost_table_comes_back_by_two_requests(
     cluster = Cluster(kubectl, namespace, "ledger")
     stores = [s3_store("offsite", BUCKET, server.endpoint, "s3", uuid.uuid4().hex[:8])]
     cluster.apply(instances=1, backup={"stores": stores})
-    cluster.wait_ready(timeout=END)
+    cluster.wait_ready(timeout=TIMEOUT)
     cluster.database().execute("CREATE TABLE t (n int PRIMARY KEY); INSERT INTO t VALUES (1), (2)")
 
     caller = editor(kubectl, namespace, operator)
@@ -58,14 +58,14 @@ def test_a_lost_table_comes_back_by_two_requests(
     status, found = caller.ask("GET", f"{BACKUPS}?action=list")
     assert status == 200
     assert {b["name"]: b["verified"] for b in found["backups"]}[made["name"]]
-    wait("healthy backups", lambda: caller.ask("GET", f"{BACKUPS}?action=health")[0] == 200 or None, timeout=END)
+    wait("healthy backups", lambda: caller.ask("GET", f"{BACKUPS}?action=health")[0] == 200 or None, timeout=TIMEOUT)
 
 
 def test_promote_and_sync(kubectl: Kubectl, namespace: str, operator: Operator) -> None:
     cluster = Cluster(kubectl, namespace, "shop")
     cluster.apply(instances=3)
     caller = editor(kubectl, namespace, operator)
-    cluster.wait_ready(timeout=END)
+    cluster.wait_ready(timeout=TIMEOUT)
     cluster.database().execute("CREATE TABLE t (n int); INSERT INTO t VALUES (1)")
 
     def healthy_nodes() -> dict[str, str] | None:
@@ -74,11 +74,11 @@ def test_promote_and_sync(kubectl: Kubectl, namespace: str, operator: Operator) 
         healthy = caller.ask("GET", f"{REPLICATION}/health")[0] == 200
         return {node["nodeId"]: node["name"] for node in replication["nodes"]} if settled and healthy else None
 
-    before = wait("healthy replication", healthy_nodes, timeout=END)
+    before = wait("healthy replication", healthy_nodes, timeout=TIMEOUT)
     assert before["master-1"] == cluster.primary
     assert caller.ask("GET", "/api/database/health")[0] == 200
     assert caller.done({"nodeId": "slave-1"}, f"{REPLICATION}/promote")["instance"] == before["slave-1"]
-    after = wait("healthy replication", healthy_nodes, timeout=END)
+    after = wait("healthy replication", healthy_nodes, timeout=TIMEOUT)
     assert after["master-1"] == before["slave-1"]
 
     # A replica that is behind gets a new connection and catches up, without a re-clone.

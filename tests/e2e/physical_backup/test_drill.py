@@ -1,4 +1,4 @@
-"""A schedule's newest backup is proven to restore, with figures; damaged, it is proven not to."""
+"""A drill restores a schedule's newest backup and reports metrics. It fails if the backup is damaged."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ def damage(server: S3Server, prefix: str, backup_id: str) -> str:
     return str(key).rpartition("/")[2]
 
 
-def test_a_good_drill_has_figures_and_a_damaged_backup_fails_its_drill(
+def test_drill_reports_metrics_and_fails_for_a_damaged_backup(
     ground: dev_cluster.Ground, kubectl: Kubectl, namespace: str, operator: Operator
 ) -> None:
     server = ground.s3()
@@ -51,12 +51,12 @@ def test_a_good_drill_has_figures_and_a_damaged_backup_fails_its_drill(
     cluster.wait_ready(timeout=240)
     database = cluster.database()
     database.execute("CREATE TABLE t AS SELECT g, md5(g::text) AS m FROM generate_series(1, 50000) g")
-    asked = {"name": "rows", "sql": "SELECT count(*) FROM public.t", "expect": "60000"}
+    query = {"name": "rows", "sql": "SELECT count(*) FROM public.t", "expect": "60000"}
     spec = {
         "cluster": "ledger",
         "cron": "* * * * *",
         "method": "physical",
-        "drill": {"cron": "0 5 * * 0", "queries": [asked]},
+        "drill": {"cron": "0 5 * * 0", "queries": [query]},
     }
     kubectl.apply(resource("BackupSchedule", "files", spec), namespace=namespace)
 
@@ -73,7 +73,7 @@ def test_a_good_drill_has_figures_and_a_damaged_backup_fails_its_drill(
     )
     database.execute(
         "INSERT INTO t SELECT g, md5(g::text) FROM generate_series(50001, 60000) g"
-    )  # in the archive alone
+    )  # these rows are only in the WAL archive
     wait_condition(cluster, "ArchivingWal", "Archiving", timeout=120)
     wait_archived(cluster)
 
@@ -94,8 +94,8 @@ def test_a_good_drill_has_figures_and_a_damaged_backup_fails_its_drill(
     last = schedule["status"]["lastDrill"]
     assert (last["result"], last["reason"]) == ("Failed", "ObjectCorrupt"), last
     assert name in last["message"]
-    said = condition(schedule, "Restorable")
-    assert (said["status"], said["reason"]) == ("False", "ObjectCorrupt")
+    restorable = condition(schedule, "Restorable")
+    assert (restorable["status"], restorable["reason"]) == ("False", "ObjectCorrupt")
     wait_condition(cluster, "ObjectivesMet", "DrillFailed", timeout=120)
     wait_condition(cluster, "BackupHealthy", "LastBackupUnrestorable", timeout=60)
     cluster.wait_ready(timeout=60)

@@ -1,5 +1,7 @@
-"""Physical backups asked for by a resource: read beside a replica, whole in the store; an increment is restored, with
-what was written since, although nobody asked for a WAL archive."""
+"""Physical Backups are read from a replica and stored intact.
+
+An incremental backup is restored together with later writes, although the spec configures no WAL archive.
+"""
 
 from __future__ import annotations
 
@@ -23,7 +25,7 @@ BUCKET = "e2e-physical"
 
 
 @pytest.mark.core
-def test_the_files_of_a_replica_are_in_the_store(
+def test_physical_backup_of_a_replica_is_verified_and_restored(
     ground: dev_cluster.Ground, kubectl: Kubectl, namespace: str, operator: Operator
 ) -> None:
     server = ground.s3()
@@ -38,12 +40,12 @@ def test_the_files_of_a_replica_are_in_the_store(
     cluster.wait_ready(timeout=240)
     cluster.database().execute("CREATE TABLE t AS SELECT g, md5(g::text) AS m FROM generate_series(1, 100000) g")
     pods = {pod["metadata"]["uid"] for pod in kubectl.list("pod", namespace, "matriarch.dev/cluster")}
-    assert condition_of(cluster, "ArchivingWal") == {}, "nobody could use any WAL yet"
-    wanted = resource("Backup", "files", {"cluster": "ledger", "method": "physical"})
-    backup = one_shot(kubectl, wanted, namespace, timeout=240)
+    assert condition_of(cluster, "ArchivingWal") == {}, "WAL is not needed before the first physical backup"
+    manifest = resource("Backup", "files", {"cluster": "ledger", "method": "physical"})
+    backup = one_shot(kubectl, manifest, namespace, timeout=240)
     status = backup["status"]
     assert condition(backup, "Complete")["reason"] == "Complete"
-    assert status["instance"] != cluster.primary, "it was to read a replica"
+    assert status["instance"] != cluster.primary, "the backup must read a replica"
     assert status["physical"]["pages"] == "passed"
     assert status["physical"]["pagesChecked"] > 1000
     assert status["sizeBytes"] > status["storedBytes"] > 0
@@ -52,7 +54,7 @@ def test_the_files_of_a_replica_are_in_the_store(
         lambda: (cluster.get() or {})["status"].get("backup", {}).get("lastBackup") == "files",
         timeout=60,
     )
-    cluster.wait_ready(timeout=60)  # the member that was read is as it was
+    cluster.wait_ready(timeout=60)  # the backup has not affected its source instance
     wait_condition(cluster, "ArchivingWal", "Archiving", timeout=60)
     assert pods <= {pod["metadata"]["uid"] for pod in kubectl.list("pod", namespace)}, "an instance was replaced"
 
@@ -63,8 +65,17 @@ def test_the_files_of_a_replica_are_in_the_store(
         "AWS_ACCESS_KEY_ID": server.access_key,
         "AWS_SECRET_ACCESS_KEY": server.secret_key,
     }
-    where = f"s3://{BUCKET}/{prefix}/{status['folder']}"
-    command = [sys.executable, "-m", "matriarch.cli.main", "verify", "--store", where, "--endpoint", server.endpoint]
+    store_url = f"s3://{BUCKET}/{prefix}/{status['folder']}"
+    command = [
+        sys.executable,
+        "-m",
+        "matriarch.cli.main",
+        "verify",
+        "--store",
+        store_url,
+        "--endpoint",
+        server.endpoint,
+    ]
     done = subprocess.run(
         [*command, "--backup", status["backupName"]], env=environment, capture_output=True, text=True, check=False
     )
@@ -72,16 +83,16 @@ def test_the_files_of_a_replica_are_in_the_store(
     assert "is intact" in done.stdout
 
     cluster.database().execute("UPDATE t SET m = 'changed' WHERE g <= 100")
-    wanted = resource("Backup", "changes", {"cluster": "ledger", "method": "physical", "incremental": {}})
-    changes = one_shot(kubectl, wanted, namespace, timeout=240)["status"]
+    manifest = resource("Backup", "changes", {"cluster": "ledger", "method": "physical", "incremental": {}})
+    changes = one_shot(kubectl, manifest, namespace, timeout=240)["status"]
     assert changes["physical"]["type"] == "incremental", changes["physical"].get("fullBecause")
     assert changes["physical"]["parent"] == status["id"]
     assert changes["storedBytes"] < status["storedBytes"]
     cluster.database().execute("INSERT INTO t SELECT g, 'later' FROM generate_series(1, 7) g")
-    back = {
+    restore_spec = {
         "source": {"backup": {"name": "changes"}}, "target": {"cluster": "copy"}, "recoveryTarget": {"to": "latest"}
     }  # fmt: skip
-    one_shot(kubectl, resource("Restore", "back", back), namespace, timeout=300)
+    one_shot(kubectl, resource("Restore", "back", restore_spec), namespace, timeout=300)
     copy = Cluster(kubectl, namespace, "copy")
     copy.wait_ready(timeout=120)
     sql = "SELECT m, count(*) FROM (SELECT CASE m WHEN md5(g::text) THEN 'old' ELSE m END AS m FROM t) t GROUP BY m"

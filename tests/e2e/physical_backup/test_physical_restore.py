@@ -1,4 +1,4 @@
-"""A physical Backup and the WAL archive brought back by a resource: to a moment chosen at random, and to the end."""
+"""Point-in-time recovery from a physical Backup and the WAL archive: to a random time, and to the latest commit."""
 
 from __future__ import annotations
 
@@ -21,13 +21,13 @@ from tests.e2e.inside import VOLUME, Inside, wait_archived
 pytestmark = [pytest.mark.timeout(1500), pytest.mark.beside]
 
 BUCKET = "e2e-recovery"
-END = 600.0  # seconds in which every Backup and Restore here comes to an end, on a busy machine
+TIMEOUT = 600.0  # seconds for each Backup and Restore, on a busy machine
 MARKS = 40
 
 
 @dataclass(frozen=True)
 class Ledger:
-    """A cluster of two with an archive, a physical Backup, and marks that were committed after it, one by one."""
+    """A two-instance cluster with a WAL archive, a physical Backup, and rows committed one by one after it."""
 
     kubectl: Kubectl
     namespace: str
@@ -43,8 +43,8 @@ class Ledger:
 
     def objects(self, folder: str) -> dict[str, str]:
         """Key → digest of all WAL below a cluster's folder."""
-        place = f"{self.prefix}/{folder}/wal/"
-        pages = self.server.client().get_paginator("list_objects_v2").paginate(Bucket=BUCKET, Prefix=place)
+        wal_prefix = f"{self.prefix}/{folder}/wal/"
+        pages = self.server.client().get_paginator("list_objects_v2").paginate(Bucket=BUCKET, Prefix=wal_prefix)
         return {o["Key"]: o["ETag"] for page in pages for o in page.get("Contents", [])}
 
     def restore(self, name: str, target: str, recovery: Object, **overrides: object) -> Object:
@@ -57,7 +57,7 @@ class Ledger:
                 "recoveryTarget": recovery,
             },
         )
-        return one_shot(self.kubectl, manifest, self.namespace, timeout=END)
+        return one_shot(self.kubectl, manifest, self.namespace, timeout=TIMEOUT)
 
 
 def marks(database: Database) -> list[int]:
@@ -84,11 +84,11 @@ def ledger(ground: dev_cluster.Ground, kubectl: Kubectl, operator: Operator) -> 
         parameters={"track_commit_timestamp": "on"},
         deletionPolicy="Delete",
     )
-    cluster.wait_ready(timeout=END)
+    cluster.wait_ready(timeout=TIMEOUT)
     database = cluster.database()
     database.execute("CREATE TABLE marks (n int PRIMARY KEY); CREATE TABLE bulk AS SELECT generate_series(1, 50000) g")
     backup = one_shot(
-        kubectl, resource("Backup", "base", {"cluster": "ledger", "method": "physical"}), namespace, timeout=END
+        kubectl, resource("Backup", "base", {"cluster": "ledger", "method": "physical"}), namespace, timeout=TIMEOUT
     )
     for n in range(MARKS):
         database.execute(f"INSERT INTO marks VALUES ({n})")
@@ -100,14 +100,14 @@ def ledger(ground: dev_cluster.Ground, kubectl: Kubectl, operator: Operator) -> 
     kubectl.run("delete", "namespace", namespace, "--wait=false", timeout=60)
 
 
-def test_a_moment_out_of_reach_is_refused_and_nothing_is_made(ledger: Ledger) -> None:
+def test_target_outside_the_recovery_window_is_rejected_and_creates_nothing(ledger: Ledger) -> None:
     late = (datetime.now(UTC) + timedelta(minutes=10)).isoformat()
     early = (min(ledger.commits.values()) - timedelta(days=1)).isoformat()
-    for name, moment, reason in (("late", late, "TargetTooLate"), ("early", early, "TargetTooEarly")):
+    for name, target_time, reason in (("late", late, "TargetTooLate"), ("early", early, "TargetTooEarly")):
         spec = {
             "source": {"backup": {"name": "base"}},
             "target": {"cluster": "never"},
-            "recoveryTarget": {"time": moment},
+            "recoveryTarget": {"time": target_time},
         }
         ledger.kubectl.apply(resource("Restore", name, spec), namespace=ledger.namespace)
 
@@ -115,7 +115,7 @@ def test_a_moment_out_of_reach_is_refused_and_nothing_is_made(ledger: Ledger) ->
             found = ledger.kubectl.get("Restore", name, ledger.namespace)
             return found if holds(found, "Failed") or holds(found, "Complete") else None
 
-        failed = condition(wait(f"the end of Restore {name}", ended, timeout=END), "Failed")
+        failed = condition(wait(f"the end of Restore {name}", ended, timeout=TIMEOUT), "Failed")
         assert failed["reason"] == reason, failed
         assert "the recovery window is" in failed["message"]
     assert ledger.kubectl.get("DatabaseCluster", "never", ledger.namespace) is None
@@ -123,15 +123,17 @@ def test_a_moment_out_of_reach_is_refused_and_nothing_is_made(ledger: Ledger) ->
 
 
 @pytest.mark.core
-def test_exactly_what_was_committed_before_a_random_moment(ledger: Ledger) -> None:
+def test_recovery_to_a_random_time_restores_exactly_the_earlier_commits(ledger: Ledger) -> None:
     first = min(ledger.commits.values())
     last = max(ledger.commits.values())
-    moment = first + (last - first) * random.random()  # another one each time
+    target_time = first + (last - first) * random.random()  # differs on every run
     before = ledger.objects(ledger.backup["status"]["folder"])
-    restore = ledger.restore("to-a-moment", "copy", {"time": moment.isoformat().replace("+00:00", "Z")}, instances=2)
+    restore = ledger.restore(
+        "to-a-moment", "copy", {"time": target_time.isoformat().replace("+00:00", "Z")}, instances=2
+    )
     copy = Cluster(ledger.kubectl, ledger.namespace, "copy")
-    database = copy.database()  # by the password of its own Secret
-    expected = sorted(n for n, at in ledger.commits.items() if at <= moment)
+    database = copy.database()  # uses the password in the copy's Secret
+    expected = sorted(n for n, at in ledger.commits.items() if at <= target_time)
     assert marks(database) == expected
     assert database.value("SELECT count(*) FROM bulk") == 50000
     status = restore["status"]
@@ -140,7 +142,7 @@ def test_exactly_what_was_committed_before_a_random_moment(ledger: Ledger) -> No
     assert [s["state"] for s in status["steps"]] == ["done"] * 6
     system = status["recovered"]["systemIdentifier"]
     assert copy.status()["systemIdentifier"] == system != ledger.backup["status"]["systemIdentifier"]
-    copy.wait_ready(timeout=END)  # the second instance is copied from the first
+    copy.wait_ready(timeout=TIMEOUT)  # the second instance is copied from the first
     database.execute("INSERT INTO marks VALUES (1000)")
     assert marks(ledger.cluster.database()) == list(range(MARKS)), "the source was touched"
     folder = f"{ledger.namespace}/copy-{system}"
@@ -160,11 +162,11 @@ def _in_place(name: str, recovery: Object) -> Object:
     return resource("Restore", name, spec)
 
 
-def test_a_restore_in_place_that_is_given_up_changes_nothing(ledger: Ledger) -> None:
+def test_cancelled_in_place_restore_changes_nothing(ledger: Ledger) -> None:
     kubectl = ledger.kubectl
     namespace = ledger.namespace
     cluster = ledger.cluster
-    cluster.wait_ready(timeout=END)
+    cluster.wait_ready(timeout=TIMEOUT)
     cluster.database().execute("INSERT INTO marks VALUES (500)")
     before = cluster.status()["leadership"]
     system = cluster.status()["systemIdentifier"]
@@ -174,7 +176,7 @@ def test_a_restore_in_place_that_is_given_up_changes_nothing(ledger: Ledger) -> 
         found = kubectl.get("Restore", "given-up", namespace) or {}
         return (found.get("status") or {}).get("step") == "restore" or None
 
-    wait("the instances to be stopped", held, timeout=END, show=cluster.describe)
+    wait("the instances to be stopped", held, timeout=TIMEOUT, show=cluster.describe)
     assert kubectl.list("pod", namespace, "matriarch.dev/cluster=ledger,app.kubernetes.io/component=database") == []
     slices = kubectl.list("endpointslice", namespace, "matriarch.dev/cluster=ledger")
     assert slices
@@ -182,29 +184,29 @@ def test_a_restore_in_place_that_is_given_up_changes_nothing(ledger: Ledger) -> 
         s.get("endpoints") for s in slices if s["metadata"]["name"] in ("ledger-rw", "ledger-ro", "ledger-r")
     )
     kubectl.run("delete", "restore", "given-up", "-n", namespace, timeout=60)
-    wait("the cluster to serve", lambda: cluster.status().get("primary"), timeout=END, show=cluster.describe)
-    cluster.wait_ready(timeout=END)
+    wait("the cluster to serve", lambda: cluster.status().get("primary"), timeout=TIMEOUT, show=cluster.describe)
+    cluster.wait_ready(timeout=TIMEOUT)
     assert marks(cluster.database()) == [*range(MARKS), 500], "something that was acknowledged is missing"
     assert cluster.status()["systemIdentifier"] == system
     assert cluster.status()["leadership"]["epoch"] >= before["epoch"]
-    left = Inside(cluster, cluster.primary)
-    wait("no copy beside the data", lambda: "restored" not in left.run("ls", VOLUME) or None, timeout=60)
+    primary = Inside(cluster, cluster.primary)
+    wait("no copy beside the data", lambda: "restored" not in primary.run("ls", VOLUME) or None, timeout=60)
 
 
-def test_in_place_everything_is_as_it_was_at_that_moment(ledger: Ledger) -> None:
-    """The mistake is undone on the same volumes, under the same name and password; what was there can be had back."""
+def test_in_place_recovery_restores_the_state_at_the_target_time(ledger: Ledger) -> None:
+    """The cluster keeps its volumes, name and password, and the replaced data remains recoverable."""
     kubectl = ledger.kubectl
     namespace = ledger.namespace
     cluster = ledger.cluster
-    moment = sorted(ledger.commits.values())[MARKS // 2]
-    expected = sorted(n for n, at in ledger.commits.items() if at <= moment)
-    cluster.wait_ready(timeout=END)
+    target_time = sorted(ledger.commits.values())[MARKS // 2]
+    expected = sorted(n for n, at in ledger.commits.items() if at <= target_time)
+    cluster.wait_ready(timeout=TIMEOUT)
     cluster.database().execute("DROP TABLE bulk")
     volumes = {c["metadata"]["name"]: c["metadata"]["uid"] for c in kubectl.list("pvc", namespace)}
     system, primary, epoch = (
         cluster.status()["systemIdentifier"], cluster.primary, cluster.status()["leadership"]["epoch"]
     )  # fmt: skip
-    restore = one_shot(kubectl, _in_place("undo", {"time": moment.isoformat()}), namespace, timeout=END)
+    restore = one_shot(kubectl, _in_place("undo", {"time": target_time.isoformat()}), namespace, timeout=TIMEOUT)
     status = restore["status"]
     uid = restore["metadata"]["uid"]
     assert [s["name"] for s in status["steps"]] == [
@@ -215,32 +217,32 @@ def test_in_place_everything_is_as_it_was_at_that_moment(ledger: Ledger) -> None
     assert status["rtoSeconds"] > 0
     assert marks(cluster.database()) == expected
     assert cluster.database().value("SELECT count(*) FROM bulk") == 50000
-    now = cluster.wait_ready(timeout=END)["status"]  # the replica, whose data was of before, is copied anew
+    now = cluster.wait_ready(timeout=TIMEOUT)["status"]  # the replica has the old data, and is re-cloned
     assert now["systemIdentifier"] == status["recovered"]["systemIdentifier"] != system
     assert now["leadership"]["epoch"] > epoch
     assert {c["metadata"]["name"]: c["metadata"]["uid"] for c in kubectl.list("pvc", namespace)} == volumes
     cluster.database().execute("INSERT INTO marks VALUES (1000)")
     folder = f"{namespace}/ledger-{now['systemIdentifier']}"
     wait("WAL in a folder of its own", lambda: ledger.objects(folder) or None, timeout=240, show=cluster.describe)
-    wait("a backup of the new data", lambda: holds(cluster.get(), "BackupHealthy") or None, timeout=END)
+    wait("a backup of the new data", lambda: holds(cluster.get(), "BackupHealthy") or None, timeout=TIMEOUT)
     base = kubectl.need("Backup", cluster.status()["backup"]["lastBackup"], namespace)
     assert (base["spec"]["method"], base["status"]["folder"]) == ("physical", folder)
 
     kept = f"pgdata.before-{uid}"
     assert kept in Inside(cluster, primary).run("ls", VOLUME)
     wait("the kept data named", lambda: holds(cluster.get(), "ReplacedDataKept") or None, timeout=60)
-    heir = next(i for i in cluster.instances() if i != cluster.primary)
-    cluster.hand_over(heir)
-    cluster.wait_primary(heir)
+    switchover_target = next(i for i in cluster.instances() if i != cluster.primary)
+    cluster.hand_over(switchover_target)
+    cluster.wait_primary(switchover_target)
     assert marks(cluster.database()) == [*expected, 1000]
-    note = f"matriarch.dev/forget-replaced={uid}"
-    kubectl.run("annotate", "databasecluster", "ledger", "-n", namespace, note)
+    annotation = f"matriarch.dev/forget-replaced={uid}"
+    kubectl.run("annotate", "databasecluster", "ledger", "-n", namespace, annotation)
     wait("the replaced data gone", lambda: kept not in Inside(cluster, primary).run("ls", VOLUME) or None, timeout=120)
     wait("nothing kept", lambda: not holds(cluster.get(), "ReplacedDataKept") or None, timeout=60)
-    cluster.wait_ready(timeout=END)
+    cluster.wait_ready(timeout=TIMEOUT)
 
 
-def test_the_end_of_the_archive_under_the_name_of_the_lost_cluster(ledger: Ledger) -> None:
+def test_lost_cluster_is_recovered_to_latest_under_its_old_name(ledger: Ledger) -> None:
     ledger.kubectl.delete("databasecluster", "ledger", ledger.namespace)
     for kind, name in (("pvc", "ledger-1"), ("pvc", "ledger-2"), ("lease", "ledger")):
         wait(f"{kind} {name} gone", lambda k=kind, n=name: not ledger.kubectl.get(k, n, ledger.namespace), timeout=480)
@@ -248,7 +250,7 @@ def test_the_end_of_the_archive_under_the_name_of_the_lost_cluster(ledger: Ledge
     restore = ledger.restore("to-the-end", "ledger", {"to": "latest"}, backup=ledger.settings())
     found = marks(ledger.cluster.database())
     assert found[:MARKS] == list(range(MARKS))
-    assert found[MARKS:] in ([], [500]), "more than the test of a restore that was given up wrote"
+    assert found[MARKS:] in ([], [500]), "only the cancelled restore's test adds a row"
     status = restore["status"]
     newest = max(ledger.commits.values())
     assert status["rpoSeconds"] <= (datetime.now(UTC) - newest).total_seconds()
@@ -257,4 +259,4 @@ def test_the_end_of_the_archive_under_the_name_of_the_lost_cluster(ledger: Ledge
     folder = f"{ledger.namespace}/ledger-{status['recovered']['systemIdentifier']}"
     assert folder != ledger.backup["status"]["folder"]
     wait("WAL in a folder of its own", lambda: ledger.objects(folder) or None, timeout=240)
-    assert ledger.objects(ledger.backup["status"]["folder"]) == before, "among the files of the lost cluster"
+    assert ledger.objects(ledger.backup["status"]["folder"]) == before, "the lost cluster's archive was modified"

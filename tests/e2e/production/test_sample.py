@@ -10,7 +10,7 @@ from dev.clients.kubectl import holds, wait
 from dev.clients.product import Cluster, Database
 from dev.host import PROJECT
 from matriarch.common.units import quantity
-from tests.e2e.operations import another, drill, maintain, window
+from tests.e2e.operations import drill, maintain, pick_replica, window
 
 pytestmark = pytest.mark.timeout(1200)
 
@@ -72,7 +72,7 @@ def test_the_production_sample(ground, kubectl, namespace):
     affinity = manifests["DatabaseCluster"]["spec"]["scheduling"]["nodeAffinity"]
     assert all(pod["affinity"]["nodeAffinity"] == affinity for pod in fullest_node)
 
-    target = another(cluster)
+    target = pick_replica(cluster)
     cluster.hand_over(target)
     cluster.wait_primary(target)
     assert pooled.value("WITH gone AS (DELETE FROM item RETURNING id) SELECT count(*) FROM gone") == 1000

@@ -1,4 +1,4 @@
-"""Another site that knows nothing of its source but a bucket: it follows, and takes over with all that was archived."""
+"""A replica cluster that has only its source's bucket follows the archive, and is promoted with all archived WAL."""
 
 from __future__ import annotations
 
@@ -15,10 +15,10 @@ from tests.e2e.inside import Inside, wait_archived, wait_condition
 pytestmark = [pytest.mark.timeout(1500), pytest.mark.beside]
 
 BUCKET = "e2e-far"
-END = 600.0  # seconds, on a busy machine
+TIMEOUT = 600.0  # seconds, on a busy machine
 
 
-def test_it_follows_the_archive_alone_and_takes_over(
+def test_replica_cluster_follows_the_archive_alone_and_is_promoted(
     ground: dev_cluster.Ground, kubectl: Kubectl, namespace: str, operator: Operator
 ) -> None:
     server = ground.s3()
@@ -41,10 +41,10 @@ def test_it_follows_the_archive_alone_and_takes_over(
         return Inside(away, instance).sql("SELECT count(*) FROM t")
 
     home.apply(instances=2, backup=archiving)
-    home.wait_ready(timeout=END)
+    home.wait_ready(timeout=TIMEOUT)
     home.database().execute("CREATE TABLE t AS SELECT generate_series(1, 1000) AS i")
     backup: Object = one_shot(
-        kubectl, resource("Backup", "base", {"cluster": "home", "method": "physical"}), namespace, timeout=END
+        kubectl, resource("Backup", "base", {"cluster": "home", "method": "physical"}), namespace, timeout=TIMEOUT
     )
     folder = backup["status"]["folder"]
     home.database().execute("INSERT INTO t VALUES (1001)")
@@ -52,16 +52,16 @@ def test_it_follows_the_archive_alone_and_takes_over(
     archive = {"s3": store["s3"], "cluster": folder, "keySecret": {"name": "home-backup-key"}}
     replica: Object = {"enabled": True, "source": {"archive": archive}}
     away.apply(instances=2, replica=replica, backup=archiving)
-    away.wait_ready(timeout=END)
-    said = wait_condition(away, "FollowsSource", "ReplayingArchive", timeout=60)
-    assert "replays the WAL archive of the source, up to a transaction committed at" in said["message"]
+    away.wait_ready(timeout=TIMEOUT)
+    follows = wait_condition(away, "FollowsSource", "ReplayingArchive", timeout=60)
+    assert "replays the WAL archive of the source, up to a transaction committed at" in follows["message"]
 
-    # Over a new timeline of the source, to every instance.
+    # Every instance follows the source across a timeline change.
     first = home.primary
     other = next(i for i in home.instances() if i != first)
     home.hand_over(other)
     home.wait_primary(other)
-    home.wait_ready(timeout=END)
+    home.wait_ready(timeout=TIMEOUT)
     home.database().execute("INSERT INTO t SELECT generate_series(1002, 2000)")
     wait_archived(home)
     for instance in away.instances():
@@ -72,20 +72,24 @@ def test_it_follows_the_archive_alone_and_takes_over(
             show=away.describe,
         )
 
-    # The site is lost, and what it archived last was not even looked at.
+    # The source is lost before the replica cluster has read its last archived WAL.
     home.database().execute("INSERT INTO t VALUES (2001)")
     wait_archived(home)
     kubectl.run("delete", "databasecluster", "home", "-n", namespace, timeout=120)
-    gone = "matriarch.dev/cluster=home"
-    wait("no instance of home", lambda: not kubectl.list("pod", namespace, gone) or None, timeout=180)
-    left = objects(folder)
+    selector = "matriarch.dev/cluster=home"
+    wait("no instance of home", lambda: not kubectl.list("pod", namespace, selector) or None, timeout=180)
+    source_objects = objects(folder)
     away.patch({"replica": {"enabled": False, "promotion": "forced"}})
-    away.wait_ready(timeout=END)
+    away.wait_ready(timeout=TIMEOUT)
     assert away.status()["replica"]["forcedAt"]
     database = away.database()
     assert database.rows("SELECT count(*), max(i) FROM t") == [(2001, 2001)]
     database.execute("INSERT INTO t VALUES (2002)")
     segment = database.value("SELECT pg_walfile_name(pg_logical_emit_message(true, 'test', ''))")
-    own = f"{namespace}/away-{away.status()['systemIdentifier']}"
-    wait("the new timeline in its own archive", lambda: any(segment in k for k in objects(own)) or None, timeout=240)
-    assert objects(folder) == left, "the source's folder was written to"
+    own_folder = f"{namespace}/away-{away.status()['systemIdentifier']}"
+    wait(
+        "the new timeline in its own archive",
+        lambda: any(segment in k for k in objects(own_folder)) or None,
+        timeout=240,
+    )
+    assert objects(folder) == source_objects, "the source's folder was written to"

@@ -1,4 +1,4 @@
-"""Another site: it follows, survives its own failovers and the source's, and takes over by a token or by force."""
+"""A replica cluster follows its source through failovers at both sites, and is promoted with a token or by force."""
 
 from __future__ import annotations
 
@@ -35,8 +35,8 @@ def designated(cluster: Cluster) -> str:
     return str(cluster.status()["replica"]["designatedPrimary"])
 
 
-def holder(cluster: Cluster) -> str:
-    """The designated primary by the Lease itself."""
+def lease_holder(cluster: Cluster) -> str:
+    """Return the designated primary according to the Lease."""
     return str(cluster.kubectl.need("lease", cluster.name, cluster.namespace)["spec"]["holderIdentity"])
 
 
@@ -55,7 +55,7 @@ def wait_rows(cluster: Cluster, number: int, *, timeout: float = 60) -> None:
         )
 
 
-def add(cluster: Cluster) -> None:
+def insert_row(cluster: Cluster) -> None:
     cluster.database().execute("INSERT INTO t VALUES (0)")
 
 
@@ -67,7 +67,7 @@ def force_delete(cluster: Cluster, instance: str) -> None:
 
 @pytest.fixture
 def sites(kubectl: Kubectl, namespace: str) -> tuple[Cluster, Cluster]:
-    """`home` with three instances, and its copy `away` with two; each knows the other."""
+    """The three-instance cluster `home` and its two-instance replica `away`. Each names the other as its source."""
     home = Cluster(kubectl, namespace, "home")
     away = Cluster(kubectl, namespace, "away")
     home.apply(instances=3, replica=site("away", namespace, enabled=False))
@@ -86,7 +86,7 @@ def test_the_role_moves_to_the_other_site_and_back(
     assert condition_of(away, "FollowsSource")["status"] == "True"
     assert condition_of(away, "Available")["reason"] == "ReplicaCluster"
     assert "primary" not in away.status()
-    add(home)
+    insert_row(home)
     wait_rows(away, 1)
     assert addresses(away, "rw") == []
     for service in ("ro", "r"):
@@ -101,18 +101,18 @@ def test_the_role_moves_to_the_other_site_and_back(
             Inside(away, instance).sql("INSERT INTO t VALUES (1)")
 
     # The designated primary is lost, and then the source's primary.
-    before = holder(away)
-    with operator.away():  # or it would be back before anybody misses it
+    before = lease_holder(away)
+    with operator.away():  # otherwise the Pod would be recreated before a failover starts
         force_delete(away, before)
-        wait("another designated primary", lambda: holder(away) != before or None, timeout=90)
+        wait("another designated primary", lambda: lease_holder(away) != before or None, timeout=90)
         away.kubectl.delete("persistentvolumeclaim", before, namespace, "--wait=false")
-    add(home)
+    insert_row(home)
     away.wait_ready(timeout=240)
     wait_rows(away, 2)
     lost = home.primary
     force_delete(home, lost)
     wait("another primary", lambda: home.status().get("primary") not in (None, lost) or None, timeout=60)
-    add(home)
+    insert_row(home)
     home.wait_ready(timeout=240)
     wait_rows(away, 3, timeout=120)
     away.wait_ready(timeout=120)
@@ -121,13 +121,13 @@ def test_the_role_moves_to_the_other_site_and_back(
     third.apply(instances=1, replica=site("home", namespace, enabled=True))
     third.wait_ready(timeout=240)
 
-    # Under load the role moves: nothing that was acknowledged is missing.
+    # Switch sites under load. No acknowledged write may be lost.
     with Load(home.database(), artifacts / "load" / "sites.log") as load:
-        calm = load.flowing()
+        steady_since = load.flowing()
         home.patch({"replica": {"enabled": True}})
         token = wait("the token", lambda: home.status().get("demotionToken"), timeout=180, show=home.describe)
         load.stop()
-    # By mistake it is given to a second copy, first of all.
+    # The token is first given to the wrong replica cluster.
     third.patch({"replica": {"enabled": False, "promotionToken": token}})
     stalled = wait_condition(third, "Stalled", "PromotionRefused", timeout=60)
     assert f"is for the cluster at away-rw.{namespace}.svc" in stalled["message"]
@@ -137,51 +137,51 @@ def test_the_role_moves_to_the_other_site_and_back(
     away.wait_ready(timeout=240)
     assert away.status()["primary"]
     load.database = away.database()
-    assert load.figures(calm).lost == ()
-    add(away)
+    assert load.figures(steady_since).lost == ()
+    insert_row(away)
     home.wait_ready(timeout=300)
     wait_rows(home, 4, timeout=120)
     assert "demotionToken" not in away.status()
 
-    # And back; the token that was used promotes nobody again.
+    # Switch back. A token that was already used cannot promote a cluster again.
     away.patch({"replica": {"enabled": True, "promotionToken": None}})
-    back = wait("the token", lambda: away.status().get("demotionToken"), timeout=180, show=away.describe)
+    return_token = wait("the token", lambda: away.status().get("demotionToken"), timeout=180, show=away.describe)
     away.patch({"replica": {"enabled": False, "promotionToken": token}})
     stalled = wait_condition(away, "Stalled", "PromotionRefused", timeout=60)
     assert "is valid only once" in stalled["message"]
     away.patch({"replica": {"enabled": True, "promotionToken": None}})
-    home.patch({"replica": {"enabled": False, "promotionToken": back}})
+    home.patch({"replica": {"enabled": False, "promotionToken": return_token}})
     home.wait_ready(timeout=240)
-    add(home)
+    insert_row(home)
     away.wait_ready(timeout=240)
     wait_rows(away, 5, timeout=120)
 
 
-def test_the_place_is_moved_and_a_promotion_is_refused_waits_or_is_forced(sites: tuple[Cluster, Cluster]) -> None:
+def test_designated_primary_can_move_and_promotion_needs_a_token_or_force(sites: tuple[Cluster, Cluster]) -> None:
     home, away = sites
     before = designated(away)
     other = next(i for i in away.instances() if i != before)
     away.hand_over(other)
-    wait("the place is moved", lambda: designated(away) == other or None, timeout=60, show=away.describe)
-    add(home)
+    wait("the new designated primary", lambda: designated(away) == other or None, timeout=60, show=away.describe)
+    insert_row(home)
     wait_rows(away, 1)
 
     away.patch({"replica": {"enabled": False}})
     stalled = wait_condition(away, "Stalled", "PromotionRefused", timeout=60)
     assert "needs replica.promotionToken" in stalled["message"]
-    add(home)
-    wait_rows(away, 2)  # it goes on following
+    insert_row(home)
+    wait_rows(away, 2)  # replication continues
     away.patch({"replica": {"promotion": "forced"}})
     away.wait_ready(timeout=240)
     assert away.status()["replica"]["forcedAt"]
-    add(away)
+    insert_row(away)
 
-    # The old site comes to its senses, with a write that the new one lacks: it keeps it, and says so.
-    add(home)
+    # The old site is demoted with a write that the new one lacks. It keeps the write, and reports the divergence.
+    insert_row(home)
     home.patch({"replica": {"enabled": True}})
     wait("the token", lambda: home.status().get("demotionToken"), timeout=180, show=home.describe)
     wait(
-        "what home says",
+        "home to report the divergence",
         lambda: "lacks its last writes" in home.status().get("replica", {}).get("message", "") or None,
         timeout=180,
         show=home.describe,

@@ -1,4 +1,4 @@
-"""A replica that stays behind on purpose: late, out of the quorum and the Services, and never primary."""
+"""A delayed replica applies changes late, is outside the quorum and the Services, and is never promoted."""
 
 from __future__ import annotations
 
@@ -14,17 +14,17 @@ pytestmark = [pytest.mark.timeout(600), pytest.mark.beside]
 DELAY = 20
 
 
-def test_it_is_late_and_never_more_than_a_witness(kubectl: Kubectl, namespace: str) -> None:
+def test_delayed_replica_lags_and_never_votes_serves_reads_or_becomes_primary(kubectl: Kubectl, namespace: str) -> None:
     cluster = Cluster(kubectl, namespace, "late")
     late = Inside(cluster, "late-4")
     cluster.apply(instances=4, replication={"delayed": [{"instance": "late-4", "delaySeconds": DELAY}]})
     cluster.wait_ready(timeout=240)
     cluster.database().execute("CREATE TABLE t (i int)")
     wait("the table", lambda: late.sql("SELECT to_regclass('t')") or None, timeout=3 * DELAY)
-    begun = time.monotonic()
+    started = time.monotonic()
     cluster.database().execute("INSERT INTO t VALUES (1)")
     wait("the row", lambda: late.sql("SELECT count(*) FROM t") == "1" or None, timeout=3 * DELAY)
-    assert time.monotonic() - begun >= DELAY - 1
+    assert time.monotonic() - started >= DELAY - 1
     assert "late-4" not in cluster.status()["leadership"]["voters"]
     slices = kubectl.list("endpointslice", namespace, "kubernetes.io/service-name=late-ro")
     readers = [a for s in slices for e in s["endpoints"] or [] for a in e["addresses"]]

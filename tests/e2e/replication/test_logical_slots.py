@@ -1,4 +1,4 @@
-"""A consumer of changes over a switchover and a failover of the real thing: no gap, nothing taken back."""
+"""Across a switchover and a failover, a logical decoding client misses no change and sees none that is later lost."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ pytestmark = [pytest.mark.timeout(600), pytest.mark.beside]
 
 
 class Consumer:
-    """pg_recvlogical from outside, by the Service, coming back by itself as a connector would."""
+    """Runs pg_recvlogical from outside through the Service, and reconnects as a CDC connector would."""
 
     def __init__(self, cluster: Cluster, folder: Path) -> None:
         folder.mkdir(parents=True, exist_ok=True)
@@ -43,7 +43,7 @@ class Consumer:
         self._log.close()
 
     def seen(self) -> list[int]:
-        """Numbers of all inserted rows in order of arrival, repeats left out."""
+        """Return the IDs of the inserted rows in order of arrival, without duplicates."""
         text = self.file.read_text() if self.file.exists() else ""
         return list(dict.fromkeys(int(n) for n in re.findall(r"INSERT: \w+\[\w+\]:(\d+)", text)))
 
@@ -60,14 +60,14 @@ def test_no_change_is_missing_after_a_switchover_and_a_failover(
     consumer = Consumer(cluster, tmp_path / "consumer")
     try:
         with Load(cluster.database(), artifacts / "load" / "logical.log") as load:
-            calm = load.flowing()
-            _wait_copies(cluster)
-            wanted = next(i["name"] for i in cluster.status()["instanceStatuses"] if i["name"] != cluster.primary)
-            cluster.patch({"primary": wanted})
-            cluster.wait_primary(wanted)
+            steady_since = load.flowing()
+            _wait_for_synced_slots(cluster)
+            target = next(i["name"] for i in cluster.status()["instanceStatuses"] if i["name"] != cluster.primary)
+            cluster.patch({"primary": target})
+            cluster.wait_primary(target)
             load.flowing()
             cluster.wait_ready(timeout=120)
-            _wait_copies(cluster)
+            _wait_for_synced_slots(cluster)
             before = cluster.primary
             with struck(FAULTS["pod-delete-now"], Victim(cluster, before, None)):
                 wait(
@@ -75,7 +75,7 @@ def test_no_change_is_missing_after_a_switchover_and_a_failover(
                 )
             load.flowing()
             load.stop()
-            assert load.figures(calm).lost == ()
+            assert load.figures(steady_since).lost == ()
         cluster.wait_ready(timeout=180)
         kept = {int(r[0]) for r in cluster.database().rows("SELECT id FROM outage_writes")}
         wait("all changes", lambda: set(consumer.seen()) >= kept or None, timeout=60)
@@ -85,14 +85,14 @@ def test_no_change_is_missing_after_a_switchover_and_a_failover(
         consumer.stop()
 
 
-def _wait_copies(cluster: Cluster) -> None:
-    """Until every standby has a whole copy of the slot."""
+def _wait_for_synced_slots(cluster: Cluster) -> None:
+    """Wait until every standby has a persistent, synchronized copy of the slot."""
     primary = cluster.primary
     standbys = [Inside(cluster, i["name"]) for i in cluster.status()["instanceStatuses"] if i["name"] != primary]
-    question = "SELECT count(*) FROM pg_replication_slots WHERE slot_name = 'cdc' AND synced AND NOT temporary"
+    query = "SELECT count(*) FROM pg_replication_slots WHERE slot_name = 'cdc' AND synced AND NOT temporary"
 
-    def whole() -> bool | None:
+    def all_synced() -> bool | None:
         Inside(cluster, primary).sql("SELECT pg_log_standby_snapshot()")
-        return all(s.sql(question) == "1" for s in standbys) or None
+        return all(s.sql(query) == "1" for s in standbys) or None
 
-    wait("copies of the slot", whole, timeout=90)
+    wait("copies of the slot", all_synced, timeout=90)

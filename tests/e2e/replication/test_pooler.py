@@ -1,4 +1,4 @@
-"""Clients of the pooler: a planned change of the primary shows them nothing, an unplanned one little, a lie never."""
+"""Pooler clients see no error in a switchover, a short outage in a failover, and never a false acknowledgement."""
 
 from __future__ import annotations
 
@@ -21,14 +21,14 @@ from bench.common.load import Load
 from bench.common.processes import pod_processes
 from dev.clients.kubectl import Object, condition, holds, wait
 from dev.clients.product import Cluster, Database
-from tests.e2e.operations import another
+from tests.e2e.operations import pick_replica
 
 pytestmark = pytest.mark.timeout(400)
 
 
 @pytest.fixture(scope="module")
 def pooled(orders: Cluster) -> Iterator[Cluster]:
-    """The shared cluster with a pooler, taken away at the end."""
+    """The shared cluster with a pooler, which is removed afterwards."""
     orders.wait_ready()
     orders.patch({"pooler": {"mode": "both", "instances": 2}})
 
@@ -36,15 +36,15 @@ def pooled(orders: Cluster) -> Iterator[Cluster]:
         found = orders.get()
         return found if holds(found, "PoolerAvailable") and holds(found, "Ready") else None
 
-    def led() -> int | None:
+    def is_routed() -> int | None:
         try:
             return int(database(orders).value("SELECT 1"))
         except (OSError, asyncpg.PostgresError):
             return None
 
     wait("the pooler lets clients in", served, timeout=120, show=orders.describe)
-    # After an outage of the API server, as of the tests before, kube-proxy may hear of a new Service a minute later.
-    wait("kube-proxy leads to it", led, timeout=90)
+    # After an API server outage in an earlier test, kube-proxy can take a minute to notice a new Service.
+    wait("kube-proxy to route to the pooler", is_routed, timeout=90)
     yield orders
     orders.patch({"pooler": None})
 
@@ -59,10 +59,10 @@ def database(cluster: Cluster, key: str = "pooler-uri") -> Database:
     return Database(uri, cluster.kubectl.resolve(uri))
 
 
-def test_both_doors_lead_where_they_say(pooled: Cluster) -> None:
-    where = "SELECT current_setting('cluster_name')"
-    assert database(pooled).value(where) == pooled.primary
-    assert database(pooled, "pooler-ro-uri").value(where) != pooled.primary
+def test_rw_pooler_routes_to_the_primary_and_ro_pooler_to_a_replica(pooled: Cluster) -> None:
+    instance_query = "SELECT current_setting('cluster_name')"
+    assert database(pooled).value(instance_query) == pooled.primary
+    assert database(pooled, "pooler-ro-uri").value(instance_query) != pooled.primary
     status = pooled.status()
     assert status["endpoints"]["pooledWrite"] == f"{pooled.name}-pooler-rw.{pooled.namespace}.svc"
     assert status["effective"]["pooler"]["maxConnections"] == 10
@@ -78,40 +78,40 @@ def _outcomes(load: Load, since: int) -> Counter[str]:
 @pytest.mark.parametrize("round_", range(2))
 def test_a_switchover_shows_no_error(pooled: Cluster, artifacts: Path, round_: int) -> None:
     pooled.wait_ready()
-    wanted = another(pooled)
+    target = pick_replica(pooled)
     with Load(database(pooled), artifacts / "load" / f"pooler-switchover-{round_}.log") as load:
-        calm = load.flowing()
-        pooled.hand_over(wanted)
-        pooled.wait_primary(wanted)
+        steady_since = load.flowing()
+        pooled.hand_over(target)
+        pooled.wait_primary(target)
         load.flowing()
         load.stop()
-        seen = load.figures(calm)
-    print(f"switchover through the pooler: {seen}")
-    assert set(_outcomes(load, calm)) == {"ok"}
-    assert seen.lost == ()
+        metrics = load.figures(steady_since)
+    print(f"switchover through the pooler: {metrics}")
+    assert set(_outcomes(load, steady_since)) == {"ok"}
+    assert metrics.lost == ()
 
 
 @pytest.mark.parametrize("fault", ["postmaster-kill", "pod-delete-now"])
 def test_a_failover_is_over_soon_and_loses_nothing(pooled: Cluster, nodes: Nodes, artifacts: Path, fault: str) -> None:
     pooled.wait_ready(timeout=240)
     victim = Victim(pooled, pooled.primary, nodes)
-    blow = FAULTS[fault].prepare(victim)
+    injection = FAULTS[fault].prepare(victim)
     with Load(database(pooled), artifacts / "load" / f"pooler-{fault}.log") as load:
-        calm = load.flowing()
-        struck = time.monotonic_ns()
-        blow.strike()
+        steady_since = load.flowing()
+        injected_at = time.monotonic_ns()
+        injection.strike()
         load.flowing(timeout=60)
         load.stop()
-        seen = load.figures(struck)
-    print(f"{fault} through the pooler: {seen}; {_outcomes(load, calm)}")
-    assert seen.lost == ()
-    assert not seen.gap.open_end
+        metrics = load.figures(injected_at)
+    print(f"{fault} through the pooler: {metrics}; {_outcomes(load, steady_since)}")
+    assert metrics.lost == ()
+    assert not metrics.gap.open_end
     pooled.wait_ready(timeout=240)
 
 
 @contextmanager
-def _deaf_replicas(cluster: Cluster) -> Iterator[None]:
-    """No replica takes in WAL inside the block: their receivers are stopped, everything else goes on."""
+def _paused_wal_receivers(cluster: Cluster) -> Iterator[None]:
+    """Pause the WAL receiver of every replica inside the block. All other processes keep running."""
     stopped = []
     for instance in cluster.status()["instanceStatuses"]:
         if instance["name"] == cluster.primary:
@@ -134,20 +134,20 @@ def _deaf_replicas(cluster: Cluster) -> Iterator[None]:
 CANCEL = "SELECT count(pg_cancel_backend(pid)) FROM pg_stat_activity WHERE wait_event = 'SyncRep' AND usename = 'app'"
 
 
-@pytest.mark.parametrize("door", ["uri", "pooler-uri"])
-def test_a_cancelled_wait_for_replication_is_a_lost_connection(pooled: Cluster, nodes: Nodes, door: str) -> None:
+@pytest.mark.parametrize("uri_key", ["uri", "pooler-uri"])
+def test_a_cancelled_wait_for_replication_is_a_lost_connection(pooled: Cluster, nodes: Nodes, uri_key: str) -> None:
     pooled.wait_ready(timeout=240)
     direct = database(pooled, "uri")
     direct.execute("CREATE TABLE IF NOT EXISTS cancelled (door text PRIMARY KEY)")
-    direct.execute(f"DELETE FROM cancelled WHERE door = '{door}'")
+    direct.execute(f"DELETE FROM cancelled WHERE door = '{uri_key}'")
 
     def cancel() -> bool:
         command = ("psql", "-XAtq", "-h", "/run/matriarch/pg", "-U", "postgres", "-c", CANCEL)
-        said = pooled.kubectl.run("exec", pooled.primary, "-n", pooled.namespace, "--", *command)
-        return said.strip() == "1"
+        output = pooled.kubectl.run("exec", pooled.primary, "-n", pooled.namespace, "--", *command)
+        return output.strip() == "1"
 
     async def insert(connection: Any) -> str:
-        work = asyncio.create_task(connection.execute(f"INSERT INTO cancelled VALUES ('{door}')"))
+        work = asyncio.create_task(connection.execute(f"INSERT INTO cancelled VALUES ('{uri_key}')"))
         while not work.done():
             if await asyncio.to_thread(cancel):
                 break
@@ -155,19 +155,19 @@ def test_a_cancelled_wait_for_replication_is_a_lost_connection(pooled: Cluster, 
         return str(await asyncio.wait_for(work, 5))
 
     with (
-        _deaf_replicas(pooled),
+        _paused_wal_receivers(pooled),
         pytest.raises(
             (asyncpg.PostgresConnectionError, asyncpg.InterfaceError, asyncpg.InternalClientError, ConnectionError)
         ),
     ):
-        database(pooled, door).run(insert)
+        database(pooled, uri_key).run(insert)
     pooled.wait_ready(timeout=240)
-    # it was committed here before it was cancelled, and is there on the replicas once they listen again
-    assert direct.value(f"SELECT count(*) FROM cancelled WHERE door = '{door}'") == 1
+    # The row was committed locally before the cancellation, and reaches the replicas once their receivers resume.
+    assert direct.value(f"SELECT count(*) FROM cancelled WHERE door = '{uri_key}'") == 1
     replica = database(pooled, "pooler-ro-uri")
     wait(
         "the row on a replica",
-        lambda: replica.value(f"SELECT count(*) FROM cancelled WHERE door = '{door}'") == 1 or None,
+        lambda: replica.value(f"SELECT count(*) FROM cancelled WHERE door = '{uri_key}'") == 1 or None,
         timeout=30,
     )
 
@@ -199,10 +199,10 @@ def test_clients_leave_a_lost_node_that_also_held_the_primary_and_the_operator(
             nodes.heal(node)
         wait("the same poolers are back", lambda: _ready_endpoints(pooled) == before or None, timeout=90)
         load.stop()
-        seen = load.figures(cut_at)
-    print(f"a pooler's lost node: {seen}")
-    assert seen.lost == ()
-    assert seen.slowest_client < 15  # on a busy machine; Kubernetes alone needs 40 s
+        metrics = load.figures(cut_at)
+    print(f"a pooler's lost node: {metrics}")
+    assert metrics.lost == ()
+    assert metrics.slowest_client < 15  # on a busy machine; Kubernetes alone needs 40 s
     pooled.wait_ready(timeout=240)
     events = [e for e in pooled.kubectl.list("event", pooled.namespace) if e["reason"] == "PoolerUnreachable"]
     assert {pod for pod in before if any(pod[0] in e["message"] for e in events)} == before - others

@@ -1,5 +1,7 @@
-"""How much is lost with all volumes: what was committed a minute ago is in the object store, idle or busy, for who asks
-for no more than a physical backup."""
+"""The RPO if all volumes are lost: a commit reaches the object store within a minute, idle or under load.
+
+This needs no configuration beyond taking a physical backup.
+"""
 
 from __future__ import annotations
 
@@ -16,8 +18,8 @@ from tests.e2e.fixtures import Operator
 from tests.e2e.inside import wait_archived
 
 BUCKET = "rpo"
-PROMISED = 60.0  # seconds: docs/backup/backups.md
-LOOKS_BEHIND = 15.0  # seconds that the status may lag behind the store: the archiver reports, the operator asks
+DOCUMENTED_RPO = 60.0  # seconds: docs/backup/backups.md
+STATUS_LAG = 15.0  # seconds that the status may lag behind the store: the archiver reports, the operator asks
 ROUNDS = 3
 WRITE_PAUSE = 0.5  # seconds between inserts of 0.6 MB; without a pause they fill the 1 GiB volume in 90 s
 
@@ -44,8 +46,8 @@ def test_a_commit_is_in_the_store_within_a_minute(ground: Ground, kubectl: Kubec
             kubectl, resource("Backup", "base", {"cluster": "ledger", "method": "physical"}), namespace, timeout=240
         )
 
-        def ages() -> list[float]:
-            """Of commits at moments that have nothing to do with the archive's."""
+        def archive_delays() -> list[float]:
+            """Return the seconds from commit to archive, for commits that are not aligned with the archiver's cycle."""
             found = []
             for number in range(ROUNDS):
                 time.sleep(7 * number)
@@ -55,7 +57,7 @@ def test_a_commit_is_in_the_store_within_a_minute(ground: Ground, kubectl: Kubec
                 found.append(time.monotonic() - committed)
             return found
 
-        idle = ages()
+        idle = archive_delays()
         stop = threading.Event()
 
         def writes() -> None:
@@ -67,12 +69,12 @@ def test_a_commit_is_in_the_store_within_a_minute(ground: Ground, kubectl: Kubec
         busy_writer = threading.Thread(target=writes, daemon=True)
         busy_writer.start()
         try:
-            busy = ages()
+            busy = archive_delays()
         finally:
             stop.set()
             busy_writer.join(timeout=60)
         print(f"seconds until a commit was in the store: idle {idle}, busy {busy}")
-        assert max(idle + busy) < PROMISED + LOOKS_BEHIND
+        assert max(idle + busy) < DOCUMENTED_RPO + STATUS_LAG
     finally:
         kubectl.run("delete", "databasecluster", "--all", "-n", namespace, "--ignore-not-found", timeout=120)
         kubectl.run("delete", "namespace", namespace, "--wait=false", timeout=60)

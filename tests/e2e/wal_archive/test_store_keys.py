@@ -1,4 +1,4 @@
-"""Two stores of a cluster with a key each, and another key for the one that WAL is archived to."""
+"""Two stores with separate encryption keys, and a key change for the store that holds the WAL archive."""
 
 from __future__ import annotations
 
@@ -15,32 +15,32 @@ from tests.e2e.inside import wait_archived, wait_condition
 pytestmark = [pytest.mark.timeout(1200), pytest.mark.beside]
 
 BUCKET = "e2e-store-keys"
-END = 300.0  # seconds in which every Backup and Restore here comes to an end, on a busy machine
+TIMEOUT = 300.0  # seconds for each Backup and Restore, on a busy machine
 FAR_KEY = "ICEiIyQlJicoKSorLC0uLzAxMjM0NTY3ODk6Ozw9Pj8="
 THIRD_KEY = "AAECAwQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh8="
 
 
 def secret(kubectl: Kubectl, namespace: str, name: str, **values: str) -> None:
-    made = {"apiVersion": "v1", "kind": "Secret", "metadata": {"name": name}, "stringData": values}
-    kubectl.apply(made, namespace=namespace)
+    manifest = {"apiVersion": "v1", "kind": "Secret", "metadata": {"name": name}, "stringData": values}
+    kubectl.apply(manifest, namespace=namespace)
 
 
 def failure(kubectl: Kubectl, namespace: str, restore: str) -> Object:
-    """The condition of a Restore that is over in vain."""
+    """Wait until a Restore fails, and return its Failed condition."""
 
-    def seen() -> Object | None:
+    def failed_condition() -> Object | None:
         found = kubectl.need("Restore", restore, namespace)
         assert not holds(found, "Complete"), "it was restored with the other store's key"
         return condition(found, "Failed") if holds(found, "Failed") else None
 
-    return wait(f"Restore {restore} at its end", seen, timeout=END)
+    return wait(f"Restore {restore} to fail", failed_condition, timeout=TIMEOUT)
 
 
 def rows(cluster: Cluster) -> list[int]:
     return [row[0] for row in cluster.database().rows("SELECT n FROM t ORDER BY n")]
 
 
-def test_each_store_opens_with_its_own_key_and_a_recovery_reaches_over_a_change_of_key(
+def test_each_store_needs_its_own_key_and_recovery_spans_a_key_change(
     ground: dev_cluster.Ground, kubectl: Kubectl, namespace: str, operator: Operator
 ) -> None:
     server = ground.s3()
@@ -54,32 +54,32 @@ def test_each_store_opens_with_its_own_key_and_a_recovery_reaches_over_a_change_
     far["encryption"] = {"keySecret": {"name": "far-key"}}
     cluster = Cluster(kubectl, namespace, "ledger")
     cluster.apply(instances=2, backup={"stores": [near, far], "walArchive": {"store": "near"}})
-    cluster.wait_ready(timeout=END)
+    cluster.wait_ready(timeout=TIMEOUT)
     cluster.database().execute("CREATE TABLE t (n int PRIMARY KEY); INSERT INTO t VALUES (1)")
 
     def backup(name: str, **spec: str) -> Object:
-        return one_shot(kubectl, resource("Backup", name, {"cluster": "ledger", **spec}), namespace, timeout=END)
+        return one_shot(kubectl, resource("Backup", name, {"cluster": "ledger", **spec}), namespace, timeout=TIMEOUT)
 
-    made = {store: backup(f"to-{store}", store=store) for store in ("near", "far")}
-    ids = {store: found["status"]["keyId"] for store, found in made.items()}
+    backups = {store: backup(f"to-{store}", store=store) for store in ("near", "far")}
+    ids = {store: found["status"]["keyId"] for store, found in backups.items()}
     assert ids["near"] != ids["far"]
     secrets = {"near": "ledger-backup-key", "far": "far-key"}
     for store, settings in (("near", near), ("far", far)):
-        for of, key in secrets.items():
-            name = f"{store}-by-{of}"
-            source = {"s3": settings["s3"], "cluster": made[store]["status"]["folder"], "keySecret": {"name": key}}
+        for key_store, key in secrets.items():
+            name = f"{store}-by-{key_store}"
+            source = {"s3": settings["s3"], "cluster": backups[store]["status"]["folder"], "keySecret": {"name": key}}
             spec = {"source": {"store": source}, "target": {"cluster": name, "overrides": {"instances": 1}}}
             restore = resource("Restore", name, spec)
-            if store == of:
-                assert one_shot(kubectl, restore, namespace, timeout=END)["status"]["phase"] == "Complete"
+            if store == key_store:
+                assert one_shot(kubectl, restore, namespace, timeout=TIMEOUT)["status"]["phase"] == "Complete"
                 assert rows(Cluster(kubectl, namespace, name)) == [1]
                 kubectl.run("delete", "databasecluster", name, "-n", namespace, timeout=120)
                 continue
             kubectl.apply(restore, namespace=namespace)
-            said = failure(kubectl, namespace, name)
-            assert (said["reason"], ids[store] in said["message"]) == ("WrongKey", True)
+            failed = failure(kubectl, namespace, name)
+            assert (failed["reason"], ids[store] in failed["message"]) == ("WrongKey", True)
 
-    # Another key for the store with the archive: every Pod is replaced, and what is there was stored under the old one.
+    # Change the archive store's key. Every Pod is replaced, and the existing objects still use the old key.
     backup("files", store="near", method="physical")
     cluster.database().execute("INSERT INTO t VALUES (2)")
     timeline = int(cluster.status()["timeline"])
@@ -88,18 +88,21 @@ def test_each_store_opens_with_its_own_key_and_a_recovery_reaches_over_a_change_
     wait(
         "instances with the new key",
         lambda: int(cluster.status().get("timeline") or 0) > timeline or None,
-        timeout=END,
+        timeout=TIMEOUT,
         show=cluster.describe,
     )
-    cluster.wait_ready(timeout=END)
+    cluster.wait_ready(timeout=TIMEOUT)
     assert [key["name"] for key in cluster.status()["archiveKeys"]] == ["third-key", "ledger-backup-key"]
     cluster.database().execute("INSERT INTO t VALUES (3)")
-    wait_archived(cluster, timeout=END)
+    wait_archived(cluster, timeout=TIMEOUT)
     wait_condition(cluster, "ArchivingWal", "Archiving", timeout=60)
     spec = {
         "source": {"backup": {"name": "files"}},
         "target": {"cluster": "copy", "overrides": {"instances": 1}},
         "recoveryTarget": {"to": "latest"},
     }
-    assert one_shot(kubectl, resource("Restore", "over", spec), namespace, timeout=END)["status"]["phase"] == "Complete"
+    assert (
+        one_shot(kubectl, resource("Restore", "over", spec), namespace, timeout=TIMEOUT)["status"]["phase"]
+        == "Complete"
+    )
     assert rows(Cluster(kubectl, namespace, "copy")) == [1, 2, 3]

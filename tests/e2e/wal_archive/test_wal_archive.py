@@ -1,4 +1,4 @@
-"""The WAL archive of a running cluster: switched on under load, and whole over a failover."""
+"""WAL archiving is enabled under load, and leaves no gap across a failover."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ pytestmark = [pytest.mark.timeout(600), pytest.mark.beside]
 BUCKET = "e2e-wal"
 
 
-def test_every_segment_is_stored_over_a_failover(
+def test_every_segment_is_archived_across_a_failover(
     ground: dev_cluster.Ground, kubectl: Kubectl, namespace: str, operator: Operator, artifacts: Path
 ) -> None:
     server = ground.s3()

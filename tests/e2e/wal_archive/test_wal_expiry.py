@@ -1,4 +1,4 @@
-"""A running cluster's archive is expired by itself, and a bucket from which a backup was taken is known for it."""
+"""A running cluster's WAL archive expires automatically, and a backup that vanishes from the bucket is detected."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ pytestmark = [pytest.mark.timeout(900), pytest.mark.beside]
 BUCKET = "e2e-expiry"
 
 
-def test_wal_that_nothing_needs_goes_and_a_robbed_store_is_known(
+def test_unneeded_wal_expires_and_a_lost_backup_is_detected(
     ground: dev_cluster.Ground, kubectl: Kubectl, namespace: str, operator: Operator
 ) -> None:
     server = ground.s3()
@@ -45,16 +45,16 @@ def test_wal_that_nothing_needs_goes_and_a_robbed_store_is_known(
         names = (key.rsplit("/", 1)[1].split(".")[0] for key in keys("wal"))
         return {n for n in names if len(n) == 24}
 
-    def entry() -> Object:
+    def store_status() -> Object:
         found = ((cluster.status().get("backup") or {}).get("stores")) or [{}]
         return dict(found[0])
 
-    def looked(run: int) -> Object:
-        def seen() -> Object | None:
-            found = entry()
+    def wait_for_run(run: int) -> Object:
+        def finished_run() -> Object | None:
+            found = store_status()
             return found if (found.get("run") or 0) >= run and found.get("finishedAt") else None
 
-        return wait(f"run {run} of the store's Job", seen, timeout=240, show=cluster.describe)
+        return wait(f"run {run} of the store's Job", finished_run, timeout=240, show=cluster.describe)
 
     cluster.apply(instances=2, backup={"stores": [store], "walArchive": {"store": "offsite", "recoveryWindowDays": 0}})
     cluster.wait_ready(timeout=240)
@@ -65,7 +65,7 @@ def test_wal_that_nothing_needs_goes_and_a_robbed_store_is_known(
 
     one_shot(kubectl, resource("Backup", "files", {"cluster": "ledger", "method": "physical"}), namespace, timeout=240)
     run = 1
-    while (found := looked(run)).get("wal", {}).get("step") not in ("Mark", "Wait"):
+    while (found := wait_for_run(run)).get("wal", {}).get("step") not in ("Mark", "Wait"):
         assert found.get("failures") is None, found
         run = int(found["run"]) + 1
     assert found["backups"] == 1
@@ -73,25 +73,25 @@ def test_wal_that_nothing_needs_goes_and_a_robbed_store_is_known(
     assert condition_of(cluster, "WalExpiry")["reason"] == "Expiring"
     before = segments()
 
-    # An hour later, for the store.
+    # Backdate the expiry mark, so that its grace period of one hour has passed.
     (mark,) = keys("expire")
     hours_ago = time.time() - 2 * 3600
     os.utime(Path(server.folder) / "data" / BUCKET / mark, (hours_ago, hours_ago))
     one_shot(kubectl, resource("Backup", "sql", {"cluster": "ledger"}), namespace, timeout=240)
     run = int(found["run"]) + 1
-    while not (found := looked(run))["wal"].get("deletedFiles"):
+    while not (found := wait_for_run(run))["wal"].get("deletedFiles"):
         assert found.get("failures") is None, found
         run = int(found["run"]) + 1
-    gone = before - segments()
-    assert len(gone) >= 1
-    assert all(name < min(segments()) for name in gone), "only the oldest"
+    expired = before - segments()
+    assert len(expired) >= 1
+    assert all(name < min(segments()) for name in expired), "only the oldest segments may expire"
     assert wait_condition(cluster, "StoreIntact", "Intact", timeout=90)["status"] == "True"
 
-    # Somebody takes the first backup's manifest.
+    # Delete the first backup's manifest directly from the bucket.
     manifest = keys("manifests")[0]
     server.client().delete_object(Bucket=BUCKET, Key=manifest)
     one_shot(kubectl, resource("Backup", "after", {"cluster": "ledger"}), namespace, timeout=240)
     lost = wait_condition(cluster, "StoreIntact", "BackupsLost", status="False", timeout=240)
     assert manifest.rsplit("-", 1)[1].removesuffix(".json") in lost["message"]
-    assert "had" in entry()["lost"][0] or "no record of a deletion" in entry()["lost"][0]
-    assert entry()["wal"]["frozen"]
+    assert "had" in store_status()["lost"][0] or "no record of a deletion" in store_status()["lost"][0]
+    assert store_status()["wal"]["frozen"]
