@@ -1,19 +1,22 @@
-"""How fast backups and restores are, and what they cost, against pgBackRest, barman-cloud and pg_dump in one run.
+"""Compare the speed and cost of backups and restores with pgBackRest, barman-cloud and pg_dump in one run.
 
     python3 bench/backup.py                    4 GB, some minutes; as root on Debian 12
     python3 bench/backup.py --size 0.2 --json
 
-Runs from a fresh clone: makes the project's environment and installs PostgreSQL 15, pgBackRest and openssl where they
-are missing. Half of the data is pgbench's, half rows as applications have them. All store in one real S3 server on this
-machine over TLS (the pipeline of pg_dump: in a file), encrypted, with --jobs threads or processes each. The peers take
-turns; of several rounds the medians count. Progress goes to stderr. The last line of stdout is one JSON object; its
-ratios of speed are above 1 where Matriarch is faster, and its ratios of size below 1 where Matriarch stores less;
-`logical_vs_pgdump_alone` is our time over that of pg_dump to /dev/null. The WAL archive is measured by itself, on the
-PostgreSQL that ships (bench/backups/wal_archive.py), the peers' on the PostgreSQL that they know. barman-cloud encrypts
-nothing, and is measured once, as are the restores onto what is there (`--parts delta`, bench/backups/delta_restore.py)
-and incremental backups (`--parts incremental`, bench/backups/incremental_peers.py). Those are made of one PostgreSQL
-17, with a table of at most 2 GB. When something fails, `error` says what, beside the figures of what was measured
-before.
+Runs from a fresh clone: it creates the project's environment and installs PostgreSQL 15, pgBackRest and openssl if
+necessary. Half of the data comes from pgbench, and half resembles application rows. Each tool writes encrypted data
+over TLS to one real S3 server on this machine, with --jobs threads or processes. The exceptions are the pg_dump
+pipeline, which writes a file, and barman-cloud, which does not encrypt.
+
+The tools alternate, and the median of the rounds is reported. barman-cloud, delta restores (`--parts delta`,
+bench/backups/delta_restore.py) and incremental backups (`--parts incremental`, bench/backups/incremental_peers.py) are
+measured only once. The incremental backups share one PostgreSQL 17 with a table of at most 2 GB. Matriarch's WAL
+archiving is measured on the shipped PostgreSQL (bench/backups/wal_archive.py), and the peers' on a version that they
+support.
+
+Progress goes to stderr. The last line of stdout is a JSON object. Speed ratios above 1 and size ratios below 1 favour
+Matriarch, except that `logical_vs_pgdump_alone` is Matriarch's time divided by that of pg_dump to /dev/null. After a
+failure, the object has `error` and the results so far.
 """
 
 from __future__ import annotations
@@ -21,7 +24,7 @@ from __future__ import annotations
 import sys
 from pathlib import Path
 
-if not __package__:  # run as a file, perhaps by a Python that has nothing of what is imported below
+if not __package__:  # run as a script, possibly by a Python without the dependencies
     sys.path[0] = str(Path(__file__).resolve().parent.parent)
     from bench.environment import enter
 
@@ -56,7 +59,7 @@ THEIRS = "gz"
 THEIRS_ZSTD = "zst"
 
 
-ALWAYS = {
+RESULT_KEYS = {
     "physical": (
         "physical_vs_pgbackrest",
         "physical_vs_pgbackrest_zstd",
@@ -67,31 +70,31 @@ ALWAYS = {
     "incremental": ("incremental_vs_pgbackrest",),
     "wal": ("wal_segments_per_s",),
 }
-"""Keys that the last line has for a part that was asked for; null where it failed."""
+"""The keys that the JSON result always has for a requested part. They are null if the part failed."""
 
 
 def parser() -> argparse.ArgumentParser:
-    made = argparse.ArgumentParser(
+    cli = argparse.ArgumentParser(
         prog="bench/backup.py", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
-    made.add_argument("--size", type=float, default=4.0, help="at least so many GB (10^9 bytes) of files; default: 4")
-    made.add_argument(
-        "--parts", nargs="+", choices=PARTS, default=PARTS, help="physical has the restores with it; all by default"
+    cli.add_argument("--size", type=float, default=4.0, help="minimum data size in GB (10^9 bytes); default: 4")
+    cli.add_argument(
+        "--parts", nargs="+", choices=PARTS, default=PARTS, help="physical includes the restores; all by default"
     )
-    made.add_argument("--rounds", type=positive, default=1)
-    made.add_argument("--jobs", type=positive, default=2, help="threads or processes of each")
-    made.add_argument("--level", type=int, default=1, help="of zstd, ours and pgBackRest's")
-    made.add_argument("--segments", type=positive, default=200, help="of WAL to archive")
-    made.add_argument(
+    cli.add_argument("--rounds", type=positive, default=1)
+    cli.add_argument("--jobs", type=positive, default=2, help="threads or processes per tool")
+    cli.add_argument("--level", type=int, default=1, help="zstd level for Matriarch and pgBackRest")
+    cli.add_argument("--segments", type=positive, default=200, help="WAL segments to archive")
+    cli.add_argument(
         "--blocks-only", action="store_true", help="incremental: compare only with repo-block, and restore nothing"
     )
-    made.add_argument("--zstd-only", action="store_true", help="skip pgBackRest's slow default, gzip")
-    made.add_argument("--json", action="store_true", help="nothing but JSON on stdout")
-    return made
+    cli.add_argument("--zstd-only", action="store_true", help="skip pgBackRest's slow default, gzip")
+    cli.add_argument("--json", action="store_true", help="print only JSON on stdout")
+    return cli
 
 
 def physical(bed: Bed, rounds: int, *, gzip: bool) -> Iterator[dict[str, tuple[Run, Run]]]:
-    """Backup and restore of each peer: after each round the medians until then."""
+    """Back up and restore with each tool. Yield the running medians after each round."""
     found: dict[str, list[tuple[Run, Run]]] = defaultdict(list)
     for _ in range(rounds):
         found[OURS].append(bed.our_physical())
@@ -102,7 +105,7 @@ def physical(bed: Bed, rounds: int, *, gzip: bool) -> Iterator[dict[str, tuple[R
 
 
 def logical(bed: Bed, rounds: int) -> Iterator[tuple[Run, Run, Run]]:
-    """Ours, pg_dump alone, and the pipeline: after each round the medians until then."""
+    """Run Matriarch, pg_dump alone and the pipeline. Yield the running medians after each round."""
     runs = []
     for _ in range(rounds):
         runs.append((bed.our_logical(), bed.pg_dump(), bed.pipeline()))
@@ -133,130 +136,134 @@ def logical_figures(ours: Run, alone: Run, pipeline: Run) -> dict[str, float]:
 
 @dataclass(slots=True)
 class Measured:
-    """What is known so far: each part is added when it is over, and stays when a later one fails."""
+    """The results so far. Completed parts are kept if a later one fails."""
 
     runs: dict[str, list[Run]] = field(default_factory=dict)  # by part
     size: int = 0  # bytes of the server's files
-    changed: int = 0  # the same of the server whose increments are measured
+    changed: int = 0  # bytes of the server used for incremental backups
     figures: dict[str, float] = field(default_factory=dict)
-    archiver: int = 0  # the most MiB that it had
-    failed: dict[str, str] = field(default_factory=dict)  # by part: why
+    archiver: int = 0  # peak memory in MiB
+    failed: dict[str, str] = field(default_factory=dict)  # error message by part
 
     @contextlib.contextmanager
     def part(self, name: str) -> Iterator[None]:
-        """What ends one part early ends no other."""
+        """Record a failure of this part, and let the other parts run."""
         try:
             yield
         except (DevError, MatriarchError, OSError, subprocess.SubprocessError, SystemExit) as error:
             if isinstance(error, SystemExit) and not isinstance(error.code, str):
-                raise  # a signal; with words it is a program that failed
+                raise  # a numeric code means a signal, and a message means a failed program
             self.failed[name] = str(error)[:500]
             print(f"backup: {name}: {error}", file=sys.stderr, flush=True)
 
 
-def measure(args: argparse.Namespace, folder: Path, known: Measured) -> None:
-    """All kinds of backup, and the peers' WAL."""
+def measure(args: argparse.Namespace, folder: Path, results: Measured) -> None:
+    """Measure all kinds of backup, and the peers' WAL archiving."""
     with s3.temporary(folder / "s3", tls=True) as store:
         if set(args.parts) - {"wal", "incremental"}:
             with server(folder / "pg", round(args.size * GB)) as data:
                 bed = Bed(folder / "pg", data, store, args.jobs, args.level)
-                known.size = files_in(data)
-                warm(folder / "warm", known.size)
-                beside(args, bed, known)
+                results.size = files_in(data)
+                warm(folder / "warm", results.size)
+                measure_on_postgresql_15(args, bed, results)
         if "incremental" in args.parts:
-            # Last: the programs of another PostgreSQL come first on the path from here on.
-            with known.part("incremental"):
-                for size, some, ratios in incremental_peers.measure(
+            # This runs last, because it puts another PostgreSQL version first on PATH.
+            with results.part("incremental"):
+                for size, part_runs, ratios in incremental_peers.measure(
                     store, folder / "i", args.size, args.jobs, args.level, args.blocks_only, args.zstd_only
                 ):
-                    known.changed = size
-                    known.runs.setdefault("incremental", []).extend(some)
-                    known.figures.update(ratios)
+                    results.changed = size
+                    results.runs.setdefault("incremental", []).extend(part_runs)
+                    results.figures.update(ratios)
 
 
-def beside(args: argparse.Namespace, bed: Bed, known: Measured) -> None:
-    """What is measured on the PostgreSQL that the peers of Debian 12 know."""
-    runs = known.runs
-    figures = known.figures
+def measure_on_postgresql_15(args: argparse.Namespace, bed: Bed, results: Measured) -> None:
+    """Run the parts that use PostgreSQL 15, which the peers in Debian 12 support."""
+    runs = results.runs
+    figures = results.figures
     if "physical" in args.parts:
-        with known.part("physical"):
+        with results.part("physical"):
             for found in physical(bed, args.rounds, gzip=not args.zstd_only):
                 runs["physical"] = [run for pair in found.values() for run in pair]
                 figures.update(physical_figures(found))
     if "delta" in args.parts:
-        with known.part("delta"):
-            for some, ratios in delta_restore.measure(bed):
-                runs.setdefault("delta", []).extend(some)
+        with results.part("delta"):
+            for part_runs, ratios in delta_restore.measure(bed):
+                runs.setdefault("delta", []).extend(part_runs)
                 figures.update(ratios)
     if "logical" in args.parts:
-        with known.part("logical"):
+        with results.part("logical"):
             for three in logical(bed, args.rounds):
                 runs["logical"] = list(three)
                 figures.update(logical_figures(*three))
     if "barman" in args.parts:
-        with known.part("barman"):
+        with results.part("barman"):
             runs["barman"] = list(barman.physical(bed))
             if "physical" in runs:
                 names = ("physical_vs_barman", "restore_vs_barman")
                 for name, theirs, ours in zip(names, runs["barman"], runs["physical"], strict=False):
                     figures[name] = round(theirs.seconds / ours.seconds, 2)
     if "walpeers" in args.parts:
-        with known.part("walpeers"):
+        with results.part("walpeers"):
             for name, rate in wal_peers.measure(bed, args.segments):
                 figures[name] = rate
 
 
-def everything(args: argparse.Namespace, known: Measured) -> None:
-    """All parts that are asked for."""
+def measure_all(args: argparse.Namespace, results: Measured) -> None:
+    """Run all requested parts."""
     need_privileges("a PostgreSQL of the user postgres")
     if set(args.parts) - {"wal"}:
         with tempfile.TemporaryDirectory(prefix="bench", dir="/tmp", ignore_cleanup_errors=True) as name:
             folder = Path(name)
-            folder.chmod(0o755)  # PostgreSQL's user has to get to its own
+            folder.chmod(0o755)  # the postgres user must be able to reach its data directory
             for inner in ("pg", "i"):
                 (folder / inner).mkdir()
-            measure(args, folder, known)
+            measure(args, folder, results)
     if "wal" in args.parts:
         print("Matriarch, WAL: PostgreSQL and its backlog", file=sys.stderr, flush=True)
-        with known.part("wal"):
+        with results.part("wal"):
             found = wal_archive.measure(args.segments, args.level)
-            known.figures["wal_segments_per_s"] = found["wal_segments_per_s"]
-            known.figures["wal_cpu_s_per_segment"] = found["cpu_s_per_segment"]
-            known.archiver = round(found["peak_memory_mib"])
+            results.figures["wal_segments_per_s"] = found["wal_segments_per_s"]
+            results.figures["wal_cpu_s_per_segment"] = found["cpu_s_per_segment"]
+            results.archiver = round(found["peak_memory_mib"])
 
 
 def main(arguments: Sequence[str] | None = None) -> int:
     """Entry point."""
     args = parser().parse_args(arguments)
     load = os.getloadavg()[0]
-    known = Measured()
+    results = Measured()
     with Ended("backup") as ended:
-        everything(args, known)
-    size = known.size or known.changed
-    runs = [run for some in known.runs.values() for run in some]
+        measure_all(args, results)
+    size = results.size or results.changed
+    runs = [run for part_runs in results.runs.values() for run in part_runs]
     peaks = [run.peak >> 20 for run in runs if run.name.startswith("Matriarch")]
     if not args.json:
         print(
             f"{size / GB:.2f} GB of files, {args.jobs} threads or processes, zstd {args.level}, rounds {args.rounds},"
         )
-        print(f"{os.cpu_count()} processors, {platform.machine()}, load {load:.1f} to {os.getloadavg()[0]:.1f}\n")
+        print(f"{os.cpu_count()} CPUs, {platform.machine()}, load {load:.1f} to {os.getloadavg()[0]:.1f}\n")
         if runs:
-            sizes = {part: known.changed if part == "incremental" else size for part in known.runs}
-            print("\n".join([HEAD, *(run.row(sizes[part]) for part, some in known.runs.items() for run in some)]))
+            sizes = {part: results.changed if part == "incremental" else size for part in results.runs}
+            print(
+                "\n".join(
+                    [HEAD, *(run.row(sizes[part]) for part, part_runs in results.runs.items() for run in part_runs)]
+                )
+            )
     print(
         json.dumps(
             {
-                **{name: None for part in args.parts for name in ALWAYS.get(part, ())},
-                **known.figures,
-                "peak_memory_mib": max([*peaks, known.archiver]),
+                **{name: None for part in args.parts for name in RESULT_KEYS.get(part, ())},
+                **results.figures,
+                "peak_memory_mib": max([*peaks, results.archiver]),
                 "gigabytes": round(size / GB, 2),
                 "load": round(load, 1),
-                **({"failed": known.failed} if known.failed else {}),
+                **({"failed": results.failed} if results.failed else {}),
                 **ended.why,
             }
         )
     )
-    return ended.code or int(bool(known.failed))
+    return ended.code or int(bool(results.failed))
 
 
 if __name__ == "__main__":

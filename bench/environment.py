@@ -1,6 +1,6 @@
-"""The door of programs that run from a fresh clone by a bare `python3`: makes the project's environment and enters it.
+"""Bootstrap a benchmark that a bare `python3` starts in a fresh clone: create the environment and re-exec in it.
 
-Standard library alone, and nothing that an old Python could not read: this runs before there is an environment.
+This runs before the environment exists, so it uses only the standard library and syntax that old Pythons accept.
 """
 
 from __future__ import annotations
@@ -11,15 +11,15 @@ import sys
 from pathlib import Path
 
 PROJECT = Path(__file__).resolve().parent.parent
-CALLED_FROM = "BENCH_CALLED_FROM"  # the variable with the folder in which the person is: relative paths begin there
+CALLED_FROM = "BENCH_CALLED_FROM"  # the variable with the user's working directory, for relative paths
 
 
-def steps(wanted: str) -> list[str]:
-    """What of `dev/setup.sh` is due, by the variable CLUSTER.
+def steps(cluster_type: str) -> list[str]:
+    """Return the steps of `dev/setup.sh` that this value of CLUSTER needs.
 
-    Debian's packages are for the local Kubernetes; with a cluster that is there, nobody has to be root.
+    Only kubebox needs Debian packages, so other clusters do not need root.
     """
-    return ["venv", "programs"] if wanted in ("existing", "kind") else ["packages", "venv", "programs"]
+    return ["venv", "programs"] if cluster_type in ("existing", "kind") else ["packages", "venv", "programs"]
 
 
 def command(project: Path, module: str, arguments: list[str]) -> list[str]:
@@ -28,19 +28,19 @@ def command(project: Path, module: str, arguments: list[str]) -> list[str]:
 
 
 def variables(project: Path, present: dict[str, str]) -> dict[str, str]:
-    """The environment's variables: the project's sources first, whatever else was on the path after them."""
+    """Return the environment variables, with the project's sources first on PYTHONPATH."""
     before = [p for p in present.get("PYTHONPATH", "").split(os.pathsep) if p]
     ours = [str(project / "operator"), str(project)]
-    # Without bytecode every process that is measured would first compile all that it imports, as none in an image does.
+    # Allow bytecode caching, as in the images. Otherwise every measured process would first compile its imports.
     kept = {name: value for name, value in present.items() if name != "PYTHONDONTWRITEBYTECODE"}
     return {**kept, "PYTHONPATH": os.pathsep.join([*ours, *(p for p in before if p not in ours)])}
 
 
 def enter(module: str, also: tuple[str, ...] = ()) -> None:
-    """Sets up what is missing and becomes `python -m module` in the project's environment. Does not return.
+    """Set up the project's environment, and exec `python -m module` in it. Does not return.
 
     `also` are more steps of `dev/setup.sh`.
-    Everything that the set-up says goes to stderr: stdout belongs to the program.
+    The set-up's output goes to stderr, because stdout is reserved for results.
     """
     setup = [str(PROJECT / "dev" / "setup.sh"), *steps(os.environ.get("CLUSTER", "")), *also]
     done = subprocess.run(setup, stdout=sys.stderr, stdin=subprocess.DEVNULL, check=False)
@@ -48,6 +48,6 @@ def enter(module: str, also: tuple[str, ...] = ()) -> None:
         print("the project's environment cannot be made; the lines above say why", file=sys.stderr)
         sys.exit(done.returncode)
     argv = command(PROJECT, module, sys.argv[1:])
-    there = {CALLED_FROM: str(Path.cwd())}
+    called_from = {CALLED_FROM: str(Path.cwd())}
     os.chdir(PROJECT)
-    os.execve(argv[0], argv, {**variables(PROJECT, dict(os.environ)), **there})
+    os.execve(argv[0], argv, {**variables(PROJECT, dict(os.environ)), **called_from})

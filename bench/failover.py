@@ -1,16 +1,17 @@
-"""How long writes stop when something breaks, and whether an acknowledged write is ever lost.
+"""Measure the write outage after each kind of fault, and check that no acknowledged write is lost.
 
     python3 bench/failover.py --fault postmaster-kill --runs 10
     python3 bench/failover.py --fault all --runs 10 --peer patroni --peer-settings both
     python3 bench/failover.py --table
 
-Runs from a fresh clone: makes the project's environment, a local Kubernetes (the demo's when that is up), installs the
-operator of the present sources and a cluster of three. Four outside clients use the Secret's plain `uri` unchanged,
-with a connect timeout of 1 s and a statement timeout of 2 s, and write a new row every 10 ms each through the write
-Service. The outage is the longest time between two consecutive acknowledgements, over all clients, from the fault
-until the cluster is whole again; after that every acknowledged id is looked for in the database. Progress goes to
-stderr. The last line of stdout is one JSON object for the last fault; `peer` in it holds the same of the peer, and
-`error` says what ended the runs early.
+Runs from a fresh clone. It sets up the project's environment, a local Kubernetes (the demo's, if running), the operator
+from this tree and a three-instance cluster. Four external clients each insert a row every 10 ms through the write
+Service. They use the Secret's `uri` unchanged, with timeouts of 1 s to connect and 2 s per statement. The outage is the
+longest gap between consecutive acknowledgements over all clients, from the fault until recovery. Every acknowledged ID
+is then looked up in the database.
+
+Progress goes to stderr. The last line of stdout is a JSON object for the last fault, in which `peer` has the peer's
+results and `error` explains an aborted run.
 """
 
 from __future__ import annotations
@@ -18,7 +19,7 @@ from __future__ import annotations
 import sys
 from pathlib import Path
 
-if not __package__:  # run as a file, perhaps by a Python that has nothing of what is imported below
+if not __package__:  # run as a script, possibly by a Python without the dependencies
     sys.path[0] = str(Path(__file__).resolve().parent.parent)
     from bench.environment import enter
 
@@ -53,60 +54,60 @@ STARTED = time.monotonic()
 
 
 def parser() -> argparse.ArgumentParser:
-    made = argparse.ArgumentParser(
+    cli = argparse.ArgumentParser(
         prog="bench/failover.py",
         description=__doc__,
         formatter_class=argparse.RawDescriptionHelpFormatter,
         epilog="faults:\n" + "\n".join(f"  {f.name:<18} {f.about}" for f in FAULTS.values()),
     )
-    made.add_argument("--fault", action="append", choices=[*FAULTS, "all"], help="may be given several times")
-    made.add_argument("--runs", type=positive, default=10, help="of each fault, on each place (default: 10)")
-    made.add_argument("--json", action="store_true", help="nothing but JSON on stdout")
-    made.add_argument("--each-node", action="store_true", help="with the primary on each node in turn")
-    made.add_argument("--operator", choices=OPERATOR, default="any", help="whether it acts on the struck node")
-    made.add_argument("--pooler", action="store_true", help="the clients go through the cluster's pooler")
-    made.add_argument("--archive", action="store_true", help="the cluster archives its WAL, to an S3 server beside it")
-    made.add_argument(
+    cli.add_argument("--fault", action="append", choices=[*FAULTS, "all"], help="may be given several times")
+    cli.add_argument("--runs", type=positive, default=10, help="runs per fault and placement (default: 10)")
+    cli.add_argument("--json", action="store_true", help="print only JSON on stdout")
+    cli.add_argument("--each-node", action="store_true", help="with the primary on each node in turn")
+    cli.add_argument("--operator", choices=OPERATOR, default="any", help="whether it runs on the faulty node")
+    cli.add_argument("--pooler", action="store_true", help="the clients go through the cluster's pooler")
+    cli.add_argument("--archive", action="store_true", help="the cluster archives its WAL, to an S3 server beside it")
+    cli.add_argument(
         "--idle",
         type=float,
         default=0.0,
         metavar="SECONDS",
-        help="the clients write nothing for so long before a fault",
+        help="pause the clients for this long before a fault",
     )
-    made.add_argument("--peer", choices=["patroni"], help="measure it after ours, on the same nodes")
-    made.add_argument("--peer-settings", choices=["default", "fastest", "both"], default="default")
-    made.add_argument("--only-peer", action="store_true", help="leave ours out")
-    made.add_argument(
+    cli.add_argument("--peer", choices=["patroni"], help="measure it after ours, on the same nodes")
+    cli.add_argument("--peer-settings", choices=["default", "fastest", "both"], default="default")
+    cli.add_argument("--only-peer", action="store_true", help="skip Matriarch")
+    cli.add_argument(
         "--peer-clusters",
         type=positive,
         default=1,
         metavar="N",
-        help="of each of the peer's settings, all measured at once: a run of it is mostly waiting for its time-outs",
+        help="parallel clusters per peer configuration; a peer's run mostly waits for timeouts",
     )
-    made.add_argument("--name", default=os.environ.get("NAME"), help="the local Kubernetes (default: demo if it is up)")
-    made.add_argument("--namespace", default="bench")
-    made.add_argument("--cluster", default="failover", help="a DatabaseCluster; made when it is not there")
-    made.add_argument("--records", type=place, default=RECORDS, help="every run is added to this file")
-    made.add_argument("--resume", action="store_true", help="count the runs of the same sources that it has already")
-    made.add_argument("--minutes", type=float, help="begin no run after so long; --resume goes on another time")
-    made.add_argument("--table", action="store_true", help="only print the table of all runs in --records")
-    return made
+    cli.add_argument("--name", default=os.environ.get("NAME"), help="the local Kubernetes (default: demo if it is up)")
+    cli.add_argument("--namespace", default="bench")
+    cli.add_argument("--cluster", default="failover", help="a DatabaseCluster; created if missing")
+    cli.add_argument("--records", type=place, default=RECORDS, help="every run is added to this file")
+    cli.add_argument("--resume", action="store_true", help="count recorded runs of the same revision")
+    cli.add_argument("--minutes", type=float, help="start no run after this time; continue with --resume")
+    cli.add_argument("--table", action="store_true", help="only print the table of all runs in --records")
+    return cli
 
 
 def faults(given: Sequence[str] | None) -> list[str]:
-    """The faults to run, each once, in the given order; all that are asked for of a release when nothing is given."""
+    """Return the selected faults in order, without duplicates. The default is the set required for a release."""
     names = given or ["all"]
     return list(dict.fromkeys(name for one in names for name in (REQUIRED if one == "all" else [one])))
 
 
 def missing(fault: str, kept: Sequence[Record], args: argparse.Namespace) -> int:
-    """How many runs of a fault are to be made, when `kept` were made before."""
+    """Return how many runs of a fault are still needed in addition to `kept`."""
     wanted_runs: int = args.runs
     return max(0, wanted_runs - sum(one.fault == fault for one in kept))
 
 
 def earlier(args: argparse.Namespace, product: str, settings: str, sources: str) -> list[Record]:
-    """With `--resume`: the runs of the same sources that the file has already. A peer is the same whatever ours are."""
+    """With `--resume`, return the recorded runs of this revision. A peer's runs count for any revision."""
     if not args.resume or not args.records.exists():
         return []
     with args.records.open() as lines:
@@ -119,14 +120,14 @@ def earlier(args: argparse.Namespace, product: str, settings: str, sources: str)
 
 
 def resumed(series: Series, args: argparse.Namespace) -> dict[str, int]:
-    """How many runs of each fault are due; those that were made before are counted as found."""
+    """Add earlier runs to the series' results, and return the remaining number of runs for each fault."""
     before = earlier(args, series.product, series.settings, series.revision)
     series.found.extend(before)
     return {fault: missing(fault, before, args) for fault in faults(args.fault)}
 
 
 def measure(series: Series, args: argparse.Namespace) -> None:
-    """Every wanted fault, so many times, on every wanted place."""
+    """Run every selected fault the requested number of times in every placement."""
     cluster = series.bench.cluster
     say = series.bench.say
     nodes = [cluster.node_of(name) for name in cluster.instances()]
@@ -144,12 +145,12 @@ def measure(series: Series, args: argparse.Namespace) -> None:
 
 
 def over(args: argparse.Namespace) -> bool:
-    """Whether no further run may begin."""
+    """Return whether the time limit has passed."""
     return args.minutes is not None and time.monotonic() - STARTED > 60 * args.minutes
 
 
 def ours(ground: Ground, args: argparse.Namespace, logs: Path, found: list[Record]) -> None:
-    """The runs on a DatabaseCluster, into `found`."""
+    """Measure Matriarch, appending the records to `found`."""
     contender = Matriarch(ground, args.namespace, args.cluster, pooler=args.pooler, archive=args.archive)
     contender.prepare()
     bench = Bench(contender.cluster, ground.nodes, logs, through=contender.database, idle=args.idle)
@@ -159,7 +160,7 @@ def ours(ground: Ground, args: argparse.Namespace, logs: Path, found: list[Recor
 
 
 def peers(ground: Ground, args: argparse.Namespace, logs: Path, found: list[Record]) -> None:
-    """The runs on the peer's clusters, which are taken away afterwards, into `found`."""
+    """Measure the peer on temporary clusters, appending the records to `found`."""
     every = ("default", "fastest") if args.peer_settings == "both" else (args.peer_settings,)
     image = load_image(ground)
     count = args.peer_clusters
@@ -167,31 +168,31 @@ def peers(ground: Ground, args: argparse.Namespace, logs: Path, found: list[Reco
         [Peer(ground, f"{args.namespace}-{args.peer}-{settings}-{n}", settings, image) for n in range(count)]
         for settings in every
     ]
-    for some in groups if count == 1 else [[peer for group in groups for peer in group]]:
+    for batch in groups if count == 1 else [[peer for group in groups for peer in group]]:
         if over(args):
             break
         try:
-            parallel_series.each(some, Peer.renew)
-            _peers_runs(some, args, logs, found)
+            parallel_series.each(batch, Peer.renew)
+            _peers_runs(batch, args, logs, found)
         finally:
-            parallel_series.each(some, Peer.remove)
+            parallel_series.each(batch, Peer.remove)
 
 
-def _peers_runs(some: Sequence[Peer], args: argparse.Namespace, logs: Path, found: list[Record]) -> None:
-    alone = len(some) == 1
-    local = some[0].ground.nodes
-    nodes = local if alone or local is None else parallel_series.Shared(local, len(some))
+def _peers_runs(batch: Sequence[Peer], args: argparse.Namespace, logs: Path, found: list[Record]) -> None:
+    alone = len(batch) == 1
+    local = batch[0].ground.nodes
+    nodes = local if alone or local is None else parallel_series.Shared(local, len(batch))
 
     def series(peer: Peer) -> Series:
         bench = Bench(peer.cluster, nodes, logs / peer.namespace, idle=args.idle)
         if not alone:
             bench.slower = parallel_series.SLOWER
             bench.whole_within = parallel_series.WHOLE_WITHIN
-        # Apart from runs alone: more work on the same processors prolongs what takes no time-out.
+        # Label parallel runs separately, because CPU contention prolongs outages that no timeout dominates.
         named = f"{peer.settings}{' idle' if args.idle else ''}{'' if alone else ' together'}"
         return Series(bench, peer.recover, args.peer, named, revision(), args.records, found)
 
-    every = [series(peer) for peer in some]
+    every = [series(peer) for peer in batch]
     if alone:
         measure(every[0], args)
     else:
@@ -199,8 +200,8 @@ def _peers_runs(some: Sequence[Peer], args: argparse.Namespace, logs: Path, foun
         parallel_series.measure(every, due, lambda: over(args))
 
 
-def told(own: Sequence[Record], others: Sequence[Record]) -> list[dict[str, Any]]:
-    """One object for each fault: ours, with the peer's in it; the peer's alone where ours was left out."""
+def summaries(own: Sequence[Record], others: Sequence[Record]) -> list[dict[str, Any]]:
+    """Return one summary per fault with the peer's nested in it, or only the peer's if Matriarch was skipped."""
     objects = []
     for fault in by_fault([*own, *others]):
         mine = [one for one in own if one.fault == fault]
@@ -208,16 +209,16 @@ def told(own: Sequence[Record], others: Sequence[Record]) -> list[dict[str, Any]
         for one in others:
             if one.fault == fault:
                 theirs.setdefault(one.settings, []).append(one)
-        sums = [summary(fault, runs) for runs in theirs.values()]
+        peer_summaries = [summary(fault, runs) for runs in theirs.values()]
         if mine:
-            objects.append({**summary(fault, mine), **({"peer": sums} if sums else {})})
+            objects.append({**summary(fault, mine), **({"peer": peer_summaries} if peer_summaries else {})})
         else:
-            objects += sums
+            objects += peer_summaries
     return objects
 
 
 def table(records: Path) -> int:
-    """Prints the table of the runs in a file; of those in the docs, where nobody has measured yet."""
+    """Print the table of recorded runs, or of the published runs if there are no local ones."""
     if records == RECORDS and not records.exists():
         print(f"nothing was measured here yet; these are the runs of {PUBLISHED}", file=sys.stderr)
         records = PUBLISHED
@@ -231,7 +232,7 @@ def table(records: Path) -> int:
 
 
 def main(arguments: Sequence[str] | None = None) -> int:
-    """Entry point; 1 when one of our runs lost a write, or its writes never came back, or nothing could be run."""
+    """Return 1 if a Matriarch run lost a write or did not recover, or if nothing could be run."""
     args = parser().parse_args(arguments)
     if args.only_peer and not args.peer:
         print("--only-peer needs --peer", file=sys.stderr)
@@ -260,8 +261,8 @@ def main(arguments: Sequence[str] | None = None) -> int:
     if not args.json:
         for group in {one.contender: None for one in [*own, *others]}:
             print(f"{group}\n{readable([one for one in [*own, *others] if one.contender == group])}\n")
-    # Faults take turns: what ends the runs early ends those of every fault.
-    for one in told(own, others) or [{}]:
+    # The faults are interleaved, so an abort affects the results of all of them.
+    for one in summaries(own, others) or [{}]:
         print(json.dumps({**one, **ended.why}))
     return ended.code or int(any(one.lost or not one.back or not one.healed for one in own))
 

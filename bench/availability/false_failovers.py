@@ -1,13 +1,13 @@
-"""Whether a busy machine makes the operator fail over for nothing: pgbench, backups and no idle processor.
+"""Check for false failovers on a machine saturated by pgbench, backups and CPU burners.
 
     python3 bench/availability/false_failovers.py --minutes 30
 
-A cluster of three takes pgbench from a pod and the writes of an outside client, backups (logical and physical by turns)
-follow one another, and further processes eat what is left of every processor. Nothing is broken on purpose, so each
-change of the epoch is a failover without need. Told are the epochs passed, the longest time between two acknowledged
-writes, writes lost, backups by outcome, and how busy the processors were. The exit code is 1 when there was a failover
-or a lost write. Progress goes to stderr. The last line of stdout is one JSON object; `error` in it says what ended the
-run early, and `lost` is missing when nobody could look.
+A three-instance cluster serves pgbench from a Pod and an external writer. Logical and physical backups alternate, and
+busy loops use the remaining CPU. No fault is injected, so every epoch change is a false failover.
+
+The result has the epoch changes, the longest write gap, lost writes, backup outcomes and CPU utilization. The exit code
+is 1 after a failover or a lost write. Progress goes to stderr. The last line of stdout is a JSON object, in which
+`error` explains an aborted run and `lost` is omitted if the database could not be read.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from __future__ import annotations
 import sys
 from pathlib import Path
 
-if not __package__:  # run as a file, perhaps by a Python that has nothing of what is imported below
+if not __package__:  # run as a script, possibly by a Python without the dependencies
     sys.path[0] = str(Path(__file__).resolve().parents[2])
     from bench.environment import enter
 
@@ -47,12 +47,12 @@ if TYPE_CHECKING:
     from bench.common.write_gaps import Figures
 
 LOG = PROJECT / "build" / "steady.log"
-PIECE = 60  # s of one pgbench: a session that broke is seen within a minute, and pgbench goes on
+PGBENCH_SECONDS = 60  # seconds per pgbench run, so that a broken session is noticed and replaced within a minute
 BURN = "while True: pass"
-NICE = 1  # of what eats the rest: it takes turns with all others, and nearly as many
+NICE = 1  # the CPU burners get nearly the same share as other processes
 
 
-class Backed(Matriarch):
+class ClusterWithStore(Matriarch):
     """The same cluster with a store for backups on a volume."""
 
     def _spec(self) -> dict[str, Any]:
@@ -60,59 +60,59 @@ class Backed(Matriarch):
 
 
 @dataclass(frozen=True, slots=True)
-class Reign:
-    """Who leads, and at which epoch."""
+class Leadership:
+    """The primary and its epoch."""
 
     holder: str
     epoch: int
 
 
-def reign(cluster: Cluster) -> Reign:
-    """From the Lease. Raises DevError when there is none."""
+def read_leadership(cluster: Cluster) -> Leadership:
+    """Read the primary and epoch from the Lease. Raises DevError if there is no Lease."""
     spec = cluster.kubectl.need("lease", cluster.name, cluster.namespace)["spec"]
-    return Reign(str(spec.get("holderIdentity") or ""), int(spec["leaseTransitions"]))
+    return Leadership(str(spec.get("holderIdentity") or ""), int(spec["leaseTransitions"]))
 
 
 @dataclass(frozen=True, slots=True)
 class Ticks:
-    """Of all processors since the machine's start, in clock ticks."""
+    """CPU time of all cores since boot, in clock ticks."""
 
     busy: int
     total: int
 
 
 def ticks(text: str) -> Ticks:
-    """From the text of /proc/stat: waiting for a disk is not busy (proc(5))."""
+    """Parse /proc/stat, counting I/O wait as idle (proc(5))."""
     fields = [int(word) for word in text.splitlines()[0].split()[1:9]]
     idle = fields[3] + fields[4]
     return Ticks(sum(fields) - idle, sum(fields))
 
 
 def busy(before: Ticks, after: Ticks) -> float:
-    """Which part of all processors' time was used between, 0 to 1."""
+    """Return the CPU utilization between two samples, from 0 to 1."""
     return (after.busy - before.busy) / max(1, after.total - before.total)
 
 
 @dataclass(slots=True)
-class Beside:
-    """What runs beside the writer until `stop`; each in a thread, each piece with an end of its own."""
+class BackgroundLoad:
+    """Background load that runs in threads until `stop` is set. Each step has its own time limit."""
 
     cluster: Cluster
     pgbench: Pgbench
     stop: threading.Event = field(default_factory=threading.Event)
     tps: list[float] = field(default_factory=list)
     backups: Counter[str] = field(default_factory=Counter)
-    said: list[str] = field(default_factory=list)
+    messages: list[str] = field(default_factory=list)
 
     def transactions(self) -> None:
         while not self.stop.is_set():
             try:
-                self.tps.append(self.pgbench.measure(PIECE))
+                self.tps.append(self.pgbench.measure(PGBENCH_SECONDS))
             except DevError as e:
                 self._note("pgbench", e)
 
     def back_up(self) -> None:
-        """One after another; a backup that fails is told, for it may well be the busy machine's fault."""
+        """Take backups in a loop. Report failures, since the overload may have caused them."""
         number = 0
         while not self.stop.is_set():
             method = ("logical", "physical")[number % 2]
@@ -137,30 +137,30 @@ class Beside:
             for end in ("Complete", "Failed"):
                 if holds(found, end):
                     if end == "Failed":
-                        self.said.append(f"{name}: {condition(found, end).get('message')}")
+                        self.messages.append(f"{name}: {condition(found, end).get('message')}")
                     return end.lower()
             if self.stop.wait(2.0):
                 return "unfinished"
         return "overdue"
 
-    def told(self) -> dict[str, Any]:
-        """What came of it so far."""
+    def results(self) -> dict[str, Any]:
+        """Return the results so far."""
         return {
             "backups": dict(self.backups),
             "pgbench_tps": [round(one) for one in self.tps],
-            "said": list(self.said),
+            "said": list(self.messages),
         }
 
     def _note(self, what: str, error: Exception) -> None:
-        said = f"{what}: {str(error).strip().splitlines()[-1][:300]}"
-        self.said.append(said)
-        say(said)
+        message = f"{what}: {str(error).strip().splitlines()[-1][:300]}"
+        self.messages.append(message)
+        say(message)
         self.stop.wait(2.0)
 
 
 @contextlib.contextmanager
 def burning(processes: int) -> Iterator[None]:
-    """So many processes that do nothing but take processor time."""
+    """Run busy loops in this many processes."""
     made = [
         subprocess.Popen([sys.executable, "-c", BURN], preexec_fn=lambda: os.nice(NICE))  # noqa: PLW1509 - no threads yet
         for _ in range(processes)
@@ -180,7 +180,7 @@ def parser() -> argparse.ArgumentParser:
         formatter_class=argparse.RawDescriptionHelpFormatter,
     )
     made.add_argument("--minutes", type=float, default=30.0)
-    made.add_argument("--burn", type=int, default=os.cpu_count() or 2, help="processes that only take processor time")
+    made.add_argument("--burn", type=int, default=os.cpu_count() or 2, help="processes that only burn CPU")
     made.add_argument("--clients", type=positive, default=8, help="pgbench's connections (default: 8)")
     made.add_argument("--scale", type=positive, default=5, help="pgbench's scale (default: 5)")
     made.add_argument("--name", default=os.environ.get("NAME"), help="the local Kubernetes (default: demo if it is up)")
@@ -190,7 +190,7 @@ def parser() -> argparse.ArgumentParser:
 
 
 def writes(seen: Figures) -> dict[str, Any]:
-    """What the outside client saw, without what was lost."""
+    """Return the external writer's metrics, except for lost writes."""
     return {
         "longest_gap_s": round(seen.gap.seconds, 2),
         "acknowledged": seen.acknowledged,
@@ -200,14 +200,14 @@ def writes(seen: Figures) -> dict[str, Any]:
     }
 
 
-def reigns(seen: Sequence[Reign]) -> dict[str, Any]:
+def leadership_changes(seen: Sequence[Leadership]) -> dict[str, Any]:
     """The failovers between the first and the last."""
     return {"failovers": seen[-1].epoch - seen[0].epoch, "holders": [one.holder for one in seen]}
 
 
 def run(args: argparse.Namespace, found: dict[str, Any]) -> None:
-    """Fills `found`, also with what was seen until something ended it early."""
-    ours = Backed(kubernetes(args.name), args.namespace, args.cluster)
+    """Run the benchmark. Results go into `found`, so that partial results survive an abort."""
+    ours = ClusterWithStore(kubernetes(args.name), args.namespace, args.cluster)
     ours.prepare()
     cluster = ours.cluster
     standby = next(name for name in cluster.instances() if name != cluster.primary)
@@ -217,9 +217,9 @@ def run(args: argparse.Namespace, found: dict[str, Any]) -> None:
     wait("the client's pod", lambda: holds(cluster.kubectl.get("pod", CLIENT, args.namespace), "Ready"), timeout=60)
     pgbench = Pgbench(cluster, cluster.database(), args.clients)
     pgbench.prepare(args.scale)
-    beside = Beside(cluster, pgbench)
-    threads = [threading.Thread(target=work, daemon=True) for work in (beside.transactions, beside.back_up)]
-    seen = [reign(cluster)]
+    background = BackgroundLoad(cluster, pgbench)
+    threads = [threading.Thread(target=work, daemon=True) for work in (background.transactions, background.back_up)]
+    seen = [read_leadership(cluster)]
     with burning(args.burn), Load(cluster.database(), LOG) as load:
         begun = load.flowing()
         before = ticks(Path("/proc/stat").read_text())
@@ -227,38 +227,38 @@ def run(args: argparse.Namespace, found: dict[str, Any]) -> None:
         for thread in threads:
             thread.start()
         try:
-            watch(cluster, load, beside, seen, until=started + args.minutes * 60)
+            watch(cluster, load, background, seen, until=started + args.minutes * 60)
             found["processors_busy"] = round(busy(before, ticks(Path("/proc/stat").read_text())), 3)
-            beside.stop.set()
+            background.stop.set()
             for thread in threads:
-                thread.join(timeout=PIECE + 90)
+                thread.join(timeout=PGBENCH_SECONDS + 90)
         finally:
-            beside.stop.set()
+            background.stop.set()
             found["minutes"] = min(args.minutes, round((time.monotonic() - started) / 60, 2))
-            found.update(reigns(seen), **beside.told())
+            found.update(leadership_changes(seen), **background.results())
             try:
                 load.stop()
             finally:
                 found.update(writes(load.times(begun)))
         found["lost"] = len(load.figures(begun).lost)
-        last = wait("the Lease", lambda: reign(cluster), timeout=60)
-        found.update(reigns([*seen, *([last] if last != seen[-1] else [])]))
+        last = wait("the Lease", lambda: read_leadership(cluster), timeout=60)
+        found.update(leadership_changes([*seen, *([last] if last != seen[-1] else [])]))
 
 
-def watch(cluster: Cluster, load: Load, beside: Beside, seen: list[Reign], *, until: float) -> None:
-    """Adds every change of who leads to `seen`, and says each minute how it goes."""
-    told = time.monotonic()
+def watch(cluster: Cluster, load: Load, background: BackgroundLoad, seen: list[Leadership], *, until: float) -> None:
+    """Append each leadership change to `seen`, and log progress every minute."""
+    last_report = time.monotonic()
     while time.monotonic() < until:
         time.sleep(2.0)
         with contextlib.suppress(DevError):  # the API server is busy too: the epoch never goes back
-            if (now := reign(cluster)) != seen[-1]:
+            if (now := read_leadership(cluster)) != seen[-1]:
                 say(f"a failover: {seen[-1]} -> {now}")
                 seen.append(now)
-        if time.monotonic() - told > 60:
-            told = time.monotonic()
+        if time.monotonic() - last_report > 60:
+            last_report = time.monotonic()
             say(
-                f"{(until - told) / 60:.0f} min left: {load.acknowledged()} writes, "
-                f"{dict(beside.backups)}, epoch {seen[-1].epoch}"
+                f"{(until - last_report) / 60:.0f} min left: {load.acknowledged()} writes, "
+                f"{dict(background.backups)}, epoch {seen[-1].epoch}"
             )
 
 

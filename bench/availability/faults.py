@@ -1,7 +1,7 @@
-"""The faults of the failover bench: how each one strikes the primary, and what heals it.
+"""The faults of the failover benchmark: how each is injected into the primary and undone.
 
-Processes are killed from the host, which sees those of every pod. On a cluster that runs elsewhere only the faults that
-go through the API can be had, and the rest say so.
+Processes are killed from the host, which sees those of every Pod. A remote cluster supports only the faults that use
+the API; the others raise an error.
 """
 
 from __future__ import annotations
@@ -33,15 +33,19 @@ CUT = 20.0  # seconds that a cut lasts, at least
 API_AWAY = 90.0  # seconds that the API server is stopped
 LONGEST_FREEZE = 150.0  # seconds; longer than a run waits for writes to resume
 ROUTES_AGAIN = 60.0
-"""Seconds until every kube-proxy has heard from an API server that was away: it asks again after 30 s at most, and a
-random time as long (client-go's reflector). Until then a node sends clients where they went before."""
+"""Seconds until every kube-proxy has reconnected after an API outage.
+
+client-go's reflector backs off for up to 30 s plus as much jitter. Until then a node keeps its old routes.
+"""
 RESTED = 15.0
-"""Seconds after a full volume, so that two runs take more than a minute: an instance hands over for want of room once
-in that time, and the run after the next may strike it again."""
+"""Seconds to pause after a full volume, so that two runs take more than a minute.
+
+An instance switches over for lack of space at most once a minute, and it may be the target again two runs later.
+"""
 
 
 class Nodes(Protocol):
-    """What a local Kubernetes can do to its own machines. `dev` has the real one."""
+    """Node and API server faults of a local Kubernetes. Implemented in `dev`."""
 
     def cut(self, node: str, direction: Direction = "both") -> None: ...
     def heal(self, node: str) -> None: ...
@@ -53,7 +57,7 @@ class Nodes(Protocol):
 
 @dataclass(frozen=True, slots=True)
 class Victim:
-    """The cluster that is struck, at its present primary."""
+    """The target of a fault: a cluster and its current primary."""
 
     cluster: Contender
     instance: str
@@ -81,8 +85,8 @@ def _nothing() -> None:
 
 
 @dataclass(frozen=True, slots=True)
-class Blow:
-    """One fault that is ready to fall: all that takes time was looked up before."""
+class PreparedFault:
+    """A fault that is ready to inject, with all slow lookups already done."""
 
     strike: Callable[[], None]
     heal: Callable[[], None] = _nothing
@@ -90,12 +94,15 @@ class Blow:
 
 @dataclass(frozen=True, slots=True)
 class Fault:
-    """A kind of blow. `hold`: how many seconds it lasts at least before it is healed; 0 for what is over by itself.
-    `settle`: how many seconds after that the next run may begin, at the earliest."""
+    """A kind of fault.
+
+    `hold` is its minimum duration in seconds, or 0 if it ends by itself. `settle` is the minimum pause before the next
+    run.
+    """
 
     name: str
     about: str
-    prepare: Callable[[Victim], Blow]
+    prepare: Callable[[Victim], PreparedFault]
     hold: float = 0.0
     settle: float = 0.0
     stalls: bool = False  # detected by `stallTimeout`, which grows when one cluster is fenced repeatedly
@@ -110,7 +117,7 @@ class Fault:
 
     @property
     def strikes_all(self) -> bool:
-        """Whether other clusters of the same Kubernetes meet it too."""
+        """Whether the fault also affects other database clusters on the same Kubernetes."""
         return self.at_node or self.name.startswith("api-")
 
 
@@ -120,25 +127,25 @@ def _pid(pid: int | None, what: str) -> int:
     return pid
 
 
-def _kill(pid: int | None, what: str) -> Blow:
+def _kill(pid: int | None, what: str) -> PreparedFault:
     found = _pid(pid, what)
-    return Blow(lambda: os.kill(found, signal.SIGKILL))
+    return PreparedFault(lambda: os.kill(found, signal.SIGKILL))
 
 
-def _postmaster(victim: Victim) -> Blow:
+def _postmaster(victim: Victim) -> PreparedFault:
     return _kill(pods.postmaster(victim.processes()), f"the postmaster of {victim.instance}")
 
 
-def _backend(victim: Victim) -> Blow:
+def _backend(victim: Victim) -> PreparedFault:
     user = victim.cluster.database().user
     return _kill(pods.backend(victim.processes(), user), f"a session of {user} at {victim.instance}")
 
 
-def _agent(victim: Victim) -> Blow:
+def _agent(victim: Victim) -> PreparedFault:
     return _kill(pods.agent(victim.processes(), victim.cluster.agent), f"the agent of {victim.instance}")
 
 
-def _pid1(victim: Victim) -> Blow:
+def _pid1(victim: Victim) -> PreparedFault:
     return _kill(pods.first_process(victim.processes()), f"PID 1 of {victim.instance}")
 
 
@@ -148,8 +155,8 @@ def _signal_all(pids: list[int], number: signal.Signals) -> None:
             os.kill(pid, number)
 
 
-def _freeze(victim: Victim) -> Blow:
-    """The postmaster first, so that it starts nothing while its children are stopped one by one."""
+def _freeze(victim: Victim) -> PreparedFault:
+    """Freeze the postmaster first, so that it forks no new children while the others are being stopped."""
     frozen: list[int] = []
 
     def strike() -> None:
@@ -158,10 +165,10 @@ def _freeze(victim: Victim) -> Blow:
         frozen.extend(p.pid for p in pods.servers(victim.processes()))
         _signal_all(frozen, signal.SIGSTOP)
 
-    return Blow(strike, lambda: _signal_all(frozen, signal.SIGCONT))
+    return PreparedFault(strike, lambda: _signal_all(frozen, signal.SIGCONT))
 
 
-def _freeze_disk(victim: Victim) -> Blow:
+def _freeze_disk(victim: Victim) -> PreparedFault:
     victim.local()
     volume = locate(victim.cluster, victim.instance).volume
     frozen = contextlib.ExitStack()
@@ -169,14 +176,14 @@ def _freeze_disk(victim: Victim) -> Blow:
     def strike() -> None:
         frozen.callback(hang(volume, limit=LONGEST_FREEZE))
 
-    return Blow(strike, frozen.close)
+    return PreparedFault(strike, frozen.close)
 
 
-def _cut(direction: Direction) -> Callable[[Victim], Blow]:
-    def prepare(victim: Victim) -> Blow:
+def _cut(direction: Direction) -> Callable[[Victim], PreparedFault]:
+    def prepare(victim: Victim) -> PreparedFault:
         nodes = victim.local()
         node = victim.node
-        return Blow(lambda: nodes.cut(node, direction), lambda: nodes.heal(node))
+        return PreparedFault(lambda: nodes.cut(node, direction), lambda: nodes.heal(node))
 
     return prepare
 
@@ -195,8 +202,8 @@ def pooler_node(cluster: Contender, pooled: Database) -> str:
     return wait("the clients' pooler Pod", node, timeout=120)
 
 
-def _cut_pooler(*, with_primary: bool) -> Callable[[Victim], Blow]:
-    def prepare(victim: Victim) -> Blow:
+def _cut_pooler(*, with_primary: bool) -> Callable[[Victim], PreparedFault]:
+    def prepare(victim: Victim) -> PreparedFault:
         if victim.through is None:
             raise DevError("this fault needs clients that connect through a pooler")
         cluster = victim.cluster
@@ -204,23 +211,23 @@ def _cut_pooler(*, with_primary: bool) -> Callable[[Victim], Blow]:
         node = pooler_node(cluster, victim.through())
         candidates = (victim.node, *map(cluster.node_of, cluster.instances()))
         place_primary(cluster, node if with_primary else next(n for n in candidates if n != node))
-        return Blow(lambda: nodes.cut(node), lambda: nodes.heal(node))
+        return PreparedFault(lambda: nodes.cut(node), lambda: nodes.heal(node))
 
     return prepare
 
 
-def _node_kill(victim: Victim) -> Blow:
+def _node_kill(victim: Victim) -> PreparedFault:
     nodes = victim.local()
     node = victim.node
-    return Blow(lambda: nodes.kill_node(node), lambda: nodes.start_node(node))
+    return PreparedFault(lambda: nodes.kill_node(node), lambda: nodes.start_node(node))
 
 
-def _api_down(victim: Victim) -> Blow:
+def _api_down(victim: Victim) -> PreparedFault:
     nodes = victim.local()
-    return Blow(nodes.stop_api, nodes.start_api)
+    return PreparedFault(nodes.stop_api, nodes.start_api)
 
 
-def _api_down_crash(victim: Victim) -> Blow:
+def _api_down_crash(victim: Victim) -> PreparedFault:
     nodes = victim.local()
     crash = _postmaster(victim)
 
@@ -229,18 +236,18 @@ def _api_down_crash(victim: Victim) -> Blow:
         time.sleep(1.0)
         crash.strike()
 
-    return Blow(strike, nodes.start_api)
+    return PreparedFault(strike, nodes.start_api)
 
 
-def _disk_full(victim: Victim) -> Blow:
+def _disk_full(victim: Victim) -> PreparedFault:
     first = _pid(pods.first_process(victim.processes()), f"PID 1 of {victim.instance}")
     disk = FullDisk(first, victim.cluster.volume, victim.cluster.database())
-    return Blow(disk.fill, disk.free)
+    return PreparedFault(disk.fill, disk.free)
 
 
-def _switchover(victim: Victim) -> Blow:
-    wanted = next(name for name in victim.cluster.instances() if name != victim.instance)
-    return Blow(lambda: victim.cluster.hand_over(wanted))
+def _switchover(victim: Victim) -> PreparedFault:
+    target = next(name for name in victim.cluster.instances() if name != victim.instance)
+    return PreparedFault(lambda: victim.cluster.hand_over(target))
 
 
 FAULTS: Mapping[str, Fault] = {
@@ -248,17 +255,17 @@ FAULTS: Mapping[str, Fault] = {
     for fault in (
         Fault("postmaster-kill", "the primary's postmaster is killed with -9", _postmaster),
         Fault("backend-kill", "one session's process at the primary is killed with -9", _backend),
-        Fault("agent-kill", "the process that decides beside the primary is killed with -9", _agent),
+        Fault("agent-kill", "the primary's agent is killed with -9", _agent),
         Fault("pid1-kill", "PID 1 of the primary's container is killed with -9", _pid1),
         Fault(
             "postmaster-freeze", "every PostgreSQL process of the primary is stopped by SIGSTOP", _freeze, stalls=True
         ),
         Fault("disk-freeze", "the primary's volume accepts no writes (fsfreeze)", _freeze_disk, stalls=True),
-        Fault("pod-delete", "the primary's pod is deleted with its grace", lambda v: Blow(v.delete)),
+        Fault("pod-delete", "the primary's pod is deleted with its grace", lambda v: PreparedFault(v.delete)),
         Fault(
             "pod-delete-now",
             "the primary's pod is deleted with grace 0",
-            lambda v: Blow(lambda: v.delete("--grace-period=0", "--force")),
+            lambda v: PreparedFault(lambda: v.delete("--grace-period=0", "--force")),
         ),
         Fault("node-cut", "the primary's node is cut off silently, both ways", _cut("both"), hold=CUT),
         Fault(
@@ -277,8 +284,8 @@ FAULTS: Mapping[str, Fault] = {
             API_AWAY,
             ROUTES_AGAIN,
         ),
-        Fault("disk-full", "the primary's volume is filled while WAL goes on being written", _disk_full, CUT, RESTED),
-        Fault("switchover", "another instance is asked for as primary", _switchover),
+        Fault("disk-full", "the primary's volume is filled while WAL is being written", _disk_full, CUT, RESTED),
+        Fault("switchover", "a planned switchover to another instance", _switchover),
         Fault("pooler-node-cut", "the node of the clients' pooler is cut off", _cut_pooler(with_primary=False)),
         Fault("pooler-primary-cut", "the same, with the primary on that node", _cut_pooler(with_primary=True)),
     )
@@ -294,17 +301,17 @@ REQUIRED = tuple(
 
 @contextlib.contextmanager
 def struck(fault: Fault, victim: Victim) -> Iterator[int]:
-    """Strikes, gives the instant of the blow (ns of CLOCK_MONOTONIC), holds for the fault's time, and heals.
+    """Inject the fault, yield the injection time (CLOCK_MONOTONIC ns), wait out `fault.hold`, and undo it.
 
-    Healing happens whatever went wrong in between: a bench that dies must not leave a cut node behind.
+    The fault is undone even after an error, so that a failed benchmark leaves no node partitioned.
     """
-    blow = fault.prepare(victim)
+    prepared = fault.prepare(victim)
     at = time.monotonic_ns()
     try:
-        blow.strike()
+        prepared.strike()
         yield at
         left = fault.hold - (time.monotonic_ns() - at) / 1e9
         if left > 0:
             time.sleep(left)
     finally:
-        blow.heal()
+        prepared.heal()

@@ -1,7 +1,7 @@
-"""A volume that runs full under a primary: its free space is taken from outside while a client writes WAL.
+"""Fill the primary's volume from the host while a client writes WAL.
 
-PostgreSQL keeps some WAL segments ready, so a full volume alone stops nobody for minutes. What fills disks in practice
-is a bulk load; here it is one session that logs a MiB at a time until it is thrown out.
+PostgreSQL preallocates WAL segments, so a full volume alone has no effect for minutes. In practice bulk loads fill
+disks. Here one session writes WAL, 1 MiB at a time, until it is disconnected.
 """
 
 from __future__ import annotations
@@ -24,9 +24,9 @@ _STEP = 1 << 30
 
 
 def fill(folder: int, name: str = BALLAST) -> int:
-    """Takes every free byte of the file system of an open folder into one file; how many there were.
+    """Allocate all free space to one file in the open directory `folder`, and return its size in bytes.
 
-    Halves its step whenever there is not that much, down to one block.
+    The allocation step is halved on ENOSPC, down to one block.
     """
     step = _STEP
     size = 0

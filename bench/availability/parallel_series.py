@@ -1,7 +1,7 @@
-"""Several clusters that are measured at once: a peer's run is mostly waiting for its time-outs.
+"""Measure several clusters in parallel, because a peer's run mostly waits for its timeouts.
 
-A fault of one cluster strikes them in turns, each when the processors have time to spare: else runs prolong each other,
-and more and more are under way. A fault of a machine or of the API server strikes all with one blow.
+Per-cluster faults are staggered, and each waits for idle CPU. Otherwise the runs would slow each other down and pile
+up. A node or API server fault is injected once for all clusters.
 """
 
 from __future__ import annotations
@@ -27,17 +27,17 @@ T = TypeVar("T")
 LONGEST = 400.0
 """Seconds that one cluster waits for the others: longer than writes are waited for after a fault."""
 APART = 3.0
-"""Seconds between the beginnings of two runs, at least: by then the first has struck."""
+"""Minimum seconds between the starts of two runs, enough for the first to inject its fault."""
 SPARE = 0.3
-"""The share of the processors' time that has to be idle, for a second, before a run begins."""
+"""The fraction of CPU time that must be idle for one second before a run starts."""
 SLOWER = 4
-"""Clients write so many times less often. An outage seems longer by their interval at most: 40 ms."""
+"""The factor by which clients write less often. This overstates an outage by at most their interval, 40 ms."""
 WHOLE_WITHIN = 120.0
 """Seconds; no kubelet's back-off has to be waited for, since crashed pods are replaced between two runs."""
 
 
 class Shared:
-    """The machines as each of `count` clusters has them: what is asked of them is done once, when all have asked."""
+    """Nodes shared by `count` clusters. Each action runs once, after all clusters have requested it."""
 
     def __init__(self, nodes: Nodes, count: int, *, longest: float = LONGEST) -> None:
         self._nodes = nodes
@@ -61,61 +61,61 @@ class Shared:
     def start_api(self) -> None:
         self._heal(self._nodes.start_api)
 
-    def _once(self, do: Callable[[], None]) -> None:
+    def _once(self, action: Callable[[], None]) -> None:
         if self._all.wait() == 0:
             try:
-                do()
+                action()
             except BaseException:
                 self._all.abort()
                 raise
-        self._all.wait()  # nobody goes on before it is done
+        self._all.wait()  # all threads wait for the action to finish
 
-    def _strike(self, do: Callable[[], None]) -> None:
+    def _strike(self, action: Callable[[], None]) -> None:
         try:
-            self._once(do)
+            self._once(action)
         except threading.BrokenBarrierError as e:
             raise DevError("another of the clusters that are measured at once did not get as far as the fault") from e
 
-    def _heal(self, do: Callable[[], None]) -> None:
+    def _heal(self, action: Callable[[], None]) -> None:
         try:
-            self._once(do)
+            self._once(action)
         except threading.BrokenBarrierError:
-            do()  # whatever became of the others
+            action()  # undo the fault even if another thread failed
 
 
 def calm(ended: threading.Event) -> None:
-    """Until the next run may begin, or all is `ended`. On a machine that never has time to spare: for a minute."""
+    """Wait until enough CPU is idle for the next run or `ended` is set, for about a minute at most."""
     ended.wait(APART - 1)
     for _ in range(60):
-        idle, whole = _ticks()
+        idle, total = _ticks()
         if ended.wait(1):
             return
-        idle_now, whole_now = _ticks()
-        if idle_now - idle >= SPARE * (whole_now - whole):
+        idle_now, total_now = _ticks()
+        if idle_now - idle >= SPARE * (total_now - total):
             return
 
 
 def _ticks() -> tuple[int, int]:
-    """Of all processors since the machine began: idle or waiting for a disk, and all (proc_stat(5))."""
+    """Return the idle (including I/O wait) and total CPU ticks since boot (proc_stat(5))."""
     ticks = [int(field) for field in Path("/proc/stat").read_text().split(maxsplit=9)[1:9]]
     return ticks[3] + ticks[4], sum(ticks)
 
 
-def measure(some: Sequence[Series], due: Mapping[str, Mapping[str, int]], over: Callable[[], bool]) -> None:
-    """At least so many runs as are `due`, by settings and fault; none begins once the time is `over`."""
-    _in_turns(some, due, over)
+def measure(group: Sequence[Series], due: Mapping[str, Mapping[str, int]], over: Callable[[], bool]) -> None:
+    """Do at least the runs in `due`, keyed by settings and fault. Start no run once `over` returns True."""
+    _in_turns(group, due, over)
     rounds = {
-        fault: max(-(-due[one.settings][fault] // sum(o.settings == one.settings for o in some)) for one in some)
-        for fault in due[some[0].settings]
+        fault: max(-(-due[one.settings][fault] // sum(o.settings == one.settings for o in group)) for one in group)
+        for fault in due[group[0].settings]
         if FAULTS[fault].strikes_all
     }
     for fault in taking_turns(rounds):
         if over():
             return
-        _one_blow(some, fault)
+        _run_shared_fault(group, fault)
 
 
-def _in_turns(some: Sequence[Series], due: Mapping[str, Mapping[str, int]], over: Callable[[], bool]) -> None:
+def _in_turns(group: Sequence[Series], due: Mapping[str, Mapping[str, int]], over: Callable[[], bool]) -> None:
     left = {
         settings: iter([fault for fault in taking_turns(counts) if not FAULTS[fault].strikes_all])
         for settings, counts in due.items()
@@ -132,34 +132,34 @@ def _in_turns(some: Sequence[Series], due: Mapping[str, Mapping[str, int]], over
                 calm(ended)
             if ended.is_set():
                 return
-            _or_anew(series, partial(series.run, fault))
+            _retry_on_new_cluster(series, partial(series.run, fault))
 
-    each(some, work, interrupted=ended.set)
+    each(group, work, interrupted=ended.set)
 
 
-def _one_blow(some: Sequence[Series], fault: str) -> None:
-    cluster = some[0].bench.cluster
+def _run_shared_fault(group: Sequence[Series], fault: str) -> None:
+    cluster = group[0].bench.cluster
     place = cluster.node_of(cluster.primary) if FAULTS[fault].at_node else None  # all primaries go there
-    each(some, lambda series: _or_anew(series, partial(series.bench.prepare, place)))
-    each(some, lambda series: series.run(fault))
+    each(group, lambda series: _retry_on_new_cluster(series, partial(series.bench.prepare, place)))
+    each(group, lambda series: series.run(fault))
 
 
-def _or_anew(series: Series, do: Callable[[], None]) -> None:
-    """Once more on a new cluster: of hundreds of runs one may find its cluster ill, which must not end all others."""
+def _retry_on_new_cluster(series: Series, action: Callable[[], None]) -> None:
+    """Retry once on a new cluster, so that one unhealthy cluster does not abort hundreds of runs."""
     try:
-        do()
+        action()
     except DevError as e:
-        series.bench.say(f"no run, and the cluster is made anew: {e}")
+        series.bench.say(f"the run failed, recreating the cluster: {e}")
         series.recover(healed=False)
-        do()
+        action()
 
 
-def each(some: Sequence[T], do: Callable[[T], None], *, interrupted: Callable[[], None] = lambda: None) -> None:
-    """Does it for each of them, at the same time. What one raises is raised when all have ended."""
-    with ThreadPoolExecutor(len(some)) as pool:
+def each(group: Sequence[T], action: Callable[[T], None], *, interrupted: Callable[[], None] = lambda: None) -> None:
+    """Call `action` on all items concurrently. An exception propagates after all calls have ended."""
+    with ThreadPoolExecutor(len(group)) as pool:
         try:
-            for made in as_completed([pool.submit(do, one) for one in some]):
-                made.result()
+            for future in as_completed([pool.submit(action, one) for one in group]):
+                future.result()
         except BaseException:
             interrupted()
             raise

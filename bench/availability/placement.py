@@ -1,4 +1,4 @@
-"""Where things are when a fault strikes: the primary on this node, the operator beside it or not."""
+"""Place the primary and the operator on chosen nodes before a fault."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ if TYPE_CHECKING:
 
 
 def place_primary(cluster: Contender, node: str) -> None:
-    """A planned switchover to the instance on this node; nothing when it is there already."""
+    """Switch over to the instance on this node, unless it is already the primary."""
     at = {name: cluster.node_of(name) for name in cluster.instances()}
     if at[cluster.primary] == node:
         return
@@ -28,9 +28,9 @@ def place_primary(cluster: Contender, node: str) -> None:
 
 
 def place_operator(kubectl: Kubectl, node: str, *, there: bool, namespace: str = NAMESPACE) -> None:
-    """Makes the operator act on this node, or anywhere but on it; leaves all nodes open again.
+    """Move the active operator onto this node, or off it if `there` is false.
 
-    Its pods are deleted while the wrong nodes are closed to new ones, so the scheduler has no choice.
+    The unsuitable nodes are cordoned while its Pods are deleted, and uncordoned afterwards.
     """
     names = [n["metadata"]["name"] for n in kubectl.list("node")]
     closed = [n for n in names if (n != node) == there]
@@ -57,7 +57,7 @@ def place_operator(kubectl: Kubectl, node: str, *, there: bool, namespace: str =
 
 
 def holds_ready(pod: Object) -> bool:
-    """Whether a Pod is Ready and stays."""
+    """Return whether a Pod is Ready and not terminating."""
     return condition(pod, "Ready").get("status") == "True" and not pod["metadata"].get("deletionTimestamp")
 
 
@@ -65,7 +65,7 @@ OPERATOR = ("any", "with", "without", "both")
 
 
 def wanted(operator: str, primary: str, nodes: Sequence[str], *, each: bool) -> list[tuple[str | None, bool | None]]:
-    """Node of the primary, and whether the operator acts there too; None leaves it as it is.
+    """Return the placements to test as (primary's node, whether the operator is on it). None means unchanged.
 
     `operator` is one of OPERATOR, `primary` the node where the primary is now, `nodes` those of all instances.
     """

@@ -1,4 +1,4 @@
-"""The runs of the failover bench as they are kept, one JSON object a line, and what is printed of them. Pure."""
+"""Serialize failover benchmark runs as JSON lines, and format their summaries. Pure."""
 
 from __future__ import annotations
 
@@ -19,22 +19,22 @@ class Record:
     """One run. Times in seconds; `back` is false when writes had not come back at the run's end."""
 
     product: str  # "matriarch", "patroni"
-    settings: str  # what of the product's settings matters here, "" for its own defaults
+    settings: str  # the relevant settings, or "" for the product's defaults
     fault: str
     outage_s: float
     back: bool
     slowest_client_s: float
-    before_s: float  # the longest gap before the fault: what this machine makes of no fault at all
+    before_s: float  # the baseline: the longest gap before the fault
     acknowledged: int
     failed: int
     unknown: int
     lost: int
-    healed: bool = True  # whole again without a hand
-    read: bool = True  # false: nobody knows what was lost
+    healed: bool = True  # recovered without manual intervention
+    read: bool = True  # false if the database could not be checked for lost writes
     errors: Mapping[str, int] = field(default_factory=dict)
     at: str = ""
     revision: str = ""
-    load: float = 0.0  # processes that wanted a processor, of the whole machine, over the last minute
+    load: float = 0.0  # the host's one-minute load average
 
     @property
     def contender(self) -> str:
@@ -53,7 +53,7 @@ def record(
     revision: str,
     load: float,
 ) -> Record:
-    """What is kept of a run's figures."""
+    """Build the stored record from a run's metrics."""
     return Record(
         product=product,
         settings=settings,
@@ -75,13 +75,13 @@ def record(
     )
 
 
-def line(one: Record) -> str:
-    """A record as it stands in the file, with its end of line."""
-    return json.dumps(asdict(one)) + "\n"
+def line(entry: Record) -> str:
+    """Serialize a record as one line, including the newline."""
+    return json.dumps(asdict(entry)) + "\n"
 
 
 def parse(lines: Iterable[str]) -> list[Record]:
-    """The records of a file. Raises ValueError or TypeError for a line that is none."""
+    """Parse a results file. Raises ValueError or TypeError for an invalid line."""
     return [Record(**json.loads(text)) for text in lines if text.strip()]
 
 
@@ -97,7 +97,7 @@ def percentile(values: Sequence[float], share: float) -> float:
 
 
 def summary(fault: str, runs: Sequence[Record]) -> dict[str, Any]:
-    """What is printed last: runs of one fault on one contender. Raises ValueError without runs."""
+    """Summarize the runs of one fault on one contender. Raises ValueError if there are none."""
     outages = [run.outage_s for run in runs]
     return {
         "fault": fault,
@@ -121,8 +121,8 @@ def summary(fault: str, runs: Sequence[Record]) -> dict[str, Any]:
 def by_fault(records: Iterable[Record]) -> dict[str, list[Record]]:
     """Grouped, in the order of their first run."""
     groups: dict[str, list[Record]] = {}
-    for one in records:
-        groups.setdefault(one.fault, []).append(one)
+    for entry in records:
+        groups.setdefault(entry.fault, []).append(entry)
     return groups
 
 
@@ -130,13 +130,13 @@ HEADER = ("fault", "runs", "p50", "p95", "max", "acknowledged", "lost", "unknown
 
 
 def readable(records: Iterable[Record]) -> str:
-    """A table for people of one contender's runs, one line a fault; times in seconds."""
+    """Format one contender's runs as a text table with one row per fault. Times are in seconds."""
     rows: list[tuple[str, ...]] = [HEADER]
     for fault, runs in by_fault(records).items():
-        told = summary(fault, runs)
-        times = (f"{told[key]:.2f}" for key in ("p50_s", "p95_s", "max_s"))
-        counts = (f"{told['acknowledged']:,}", str(told["lost"]), str(told["unknown"]))
-        rows.append((fault, str(told["runs"]), *times, *counts))
+        stats = summary(fault, runs)
+        times = (f"{stats[key]:.2f}" for key in ("p50_s", "p95_s", "max_s"))
+        counts = (f"{stats['acknowledged']:,}", str(stats["lost"]), str(stats["unknown"]))
+        rows.append((fault, str(stats["runs"]), *times, *counts))
     widths = [max(len(row[i]) for row in rows) for i in range(len(HEADER))]
     return "\n".join(
         "  ".join(
@@ -149,7 +149,9 @@ def readable(records: Iterable[Record]) -> str:
 
 def markdown(records: Sequence[Record], faults: Sequence[str]) -> str:
     """Return a Markdown table with a row for each fault and a column for each contender, Matriarch first."""
-    contenders = sorted({one.contender for one in records}, key=lambda name: (not name.startswith("matriarch"), name))
+    contenders = sorted(
+        {entry.contender for entry in records}, key=lambda name: (not name.startswith("matriarch"), name)
+    )
     lines = [_row("fault", *contenders), "|---" + "|---:" * len(contenders) + "|"]
     for fault in faults:
         cells = [_cell([r for r in records if (r.contender, r.fault) == (name, fault)]) for name in contenders]
@@ -157,9 +159,9 @@ def markdown(records: Sequence[Record], faults: Sequence[str]) -> str:
             lines.append(_row(fault, *cells))
     totals = []
     for name in contenders:
-        runs = [one for one in records if one.contender == name]
-        unread = sum(not one.read for one in runs)
-        lost = f"{sum(one.lost for one in runs)} of {sum(one.acknowledged for one in runs):,}"
+        runs = [entry for entry in records if entry.contender == name]
+        unread = sum(not entry.read for entry in runs)
+        lost = f"{sum(entry.lost for entry in runs)} of {sum(entry.acknowledged for entry in runs):,}"
         totals.append(lost + (f" ({unread} could not be read)" if unread else ""))
     return "\n".join([*lines, _row("**lost of acknowledged**", *totals)])
 
@@ -174,7 +176,7 @@ def _row(*cells: str) -> str:
 def _cell(runs: Sequence[Record]) -> str:
     if not runs:
         return NOTHING
-    told = summary(runs[0].fault, runs)
-    text = f"**{told['p50_s']:.2f}** / {told['p95_s']:.2f} / {told['max_s']:.2f} ({told['runs']})"
-    notes = {"never came back": told["not_back"], "by hand": told["not_healed"], "lost": told["lost"]}
+    stats = summary(runs[0].fault, runs)
+    text = f"**{stats['p50_s']:.2f}** / {stats['p95_s']:.2f} / {stats['max_s']:.2f} ({stats['runs']})"
+    notes = {"never came back": stats["not_back"], "by hand": stats["not_healed"], "lost": stats["lost"]}
     return text + "".join(f", {count} {what}" for what, count in notes.items() if count)

@@ -1,4 +1,4 @@
-"""One run of the failover bench: load that flows, a fault at the primary, and a look for every acknowledged write."""
+"""One failover benchmark run: start the load, inject a fault at the primary, and verify all acknowledged writes."""
 
 from __future__ import annotations
 
@@ -22,18 +22,21 @@ if TYPE_CHECKING:
     from dev.clients.product import Database
 
 LIMIT = 120.0
-"""Seconds after which a fault that is still there is healed although writes have not come back."""
+"""Seconds after which a fault is undone even though writes have not resumed."""
 WHOLE = 300.0
-"""Seconds for the cluster to be whole again without a hand."""
+"""Seconds allowed for automatic recovery."""
 SETTLE = 3.0
-"""Seconds before a status is believed: right after a fault it may still speak of the time before."""
+"""Seconds to wait before trusting the status, which may be stale right after a fault."""
 
 
 @dataclass(slots=True)
 class Bench:
-    """Runs faults against one cluster, one after the other. `through` is how its clients reach it, if not as usual.
-    `idle`: seconds that they write nothing before each fault; they go on right after it. `slower`: by how many times
-    less often they write. `whole_within`: seconds after writes came back."""
+    """Runs faults against one cluster in sequence.
+
+    `through` overrides how clients connect. They pause for `idle` seconds before each fault and resume right after it.
+    `slower` divides their write rate. `whole_within` is the recovery timeout in seconds, counted from when writes
+    resume.
+    """
 
     cluster: Contender
     nodes: Nodes | None
@@ -50,8 +53,8 @@ class Bench:
     def run(self, fault: Fault, *, place: str | None = None) -> Figures:
         """One fault on the present primary, or on the primary after it was moved to the node `place`.
 
-        Afterwards `healed` says whether the cluster was whole again without a hand; where it was not, `read` says
-        whether it could be asked at least which writes it has.
+        Sets `healed` to whether the cluster recovered automatically, and `read` to whether it could be checked for lost
+        writes.
         """
         self.prepare(place)
         primary = self.cluster.primary
@@ -63,20 +66,20 @@ class Bench:
             if self.idle:
                 load.rest()
                 time.sleep(self.idle)
-            with struck(fault, victim) as blow:
+            with struck(fault, victim) as fault_at:
                 if self.idle:
                     load.go_on()
-                    blow = time.monotonic_ns()  # noqa: PLW2901 - nobody waited before
+                    fault_at = time.monotonic_ns()  # noqa: PLW2901 - no client was waiting until now
                 self._flows(load, LIMIT)
             self.healed = self._flows(load, LIMIT) and self._whole(fault.settle)
             load.stop()
-            seen = self._seen(load, blow)
-        self.results.setdefault(fault.name, []).append(seen)
-        self.say(f"{fault.name} at {where}: {_sentence(seen)}")
-        return seen
+            metrics = self._seen(load, fault_at)
+        self.results.setdefault(fault.name, []).append(metrics)
+        self.say(f"{fault.name} at {where}: {_describe(metrics)}")
+        return metrics
 
     def prepare(self, place: str | None) -> None:
-        """Until the cluster is whole, with its primary on the node `place` if that is given. Raises DevError."""
+        """Wait until the cluster is ready, and move the primary to node `place` if given. Raises DevError."""
         self.cluster.wait_ready(timeout=self.whole_within)
         if place:
             place_primary(self.cluster, place)
@@ -89,14 +92,14 @@ class Bench:
             return False
         return True
 
-    def _seen(self, load: Load, blow: int) -> Figures:
+    def _seen(self, load: Load, fault_at: int) -> Figures:
         self.read = True
         try:
-            return load.figures(blow, rested=bool(self.idle))
+            return load.figures(fault_at, rested=bool(self.idle))
         except DevError as e:
-            self.say(str(e))  # it looked whole, and nobody gets in to count
+            self.say(str(e))  # the cluster may report ready, but the writes cannot be verified
             self.read = self.healed = False
-            return load.times(blow, rested=bool(self.idle))
+            return load.times(fault_at, rested=bool(self.idle))
 
     def _whole(self, settle: float) -> bool:
         time.sleep(max(SETTLE, settle))
@@ -112,7 +115,11 @@ class Bench:
             print(text, file=sys.stderr, flush=True)
 
 
-def _sentence(seen: Figures) -> str:
-    gap = f"{seen.gap.seconds:.2f} s without a write" + (", and they never came back" if seen.gap.open_end else "")
-    counts = f"{seen.acknowledged:,} acknowledged, {seen.unknown} unknown, {len(seen.lost)} lost"
-    return f"{gap} (slowest client {seen.slowest_client:.2f} s; before the fault {seen.gap_before:.2f} s); {counts}"
+def _describe(metrics: Figures) -> str:
+    gap = f"{metrics.gap.seconds:.2f} s without a write" + (
+        ", and they never came back" if metrics.gap.open_end else ""
+    )
+    counts = f"{metrics.acknowledged:,} acknowledged, {metrics.unknown} unknown, {len(metrics.lost)} lost"
+    return (
+        f"{gap} (slowest client {metrics.slowest_client:.2f} s; before the fault {metrics.gap_before:.2f} s); {counts}"
+    )

@@ -1,4 +1,4 @@
-"""One cluster's runs, one after the other: each is kept as soon as it is over, and the next finds the cluster whole."""
+"""Run a series of faults on one cluster. Each result is saved at once, and the cluster is repaired between runs."""
 
 from __future__ import annotations
 
@@ -18,14 +18,14 @@ if TYPE_CHECKING:
 
 
 class Recover(Protocol):
-    """What is done to a cluster between two runs; `healed`: it was whole again without a hand."""
+    """Repairs a cluster between runs. `healed` is whether it recovered automatically."""
 
     def __call__(self, *, healed: bool) -> None: ...
 
 
 @dataclass(frozen=True, slots=True)
 class Series:
-    """`product`, `settings` and `revision` go into every record, and that into `found` and to the end of `file`."""
+    """Labels each record with `product`, `settings` and `revision`, and appends it to `found` and `file`."""
 
     bench: Bench
     recover: Recover
@@ -59,5 +59,5 @@ class Series:
 
 
 def taking_turns(due: Mapping[str, int]) -> list[str]:
-    """Each fault as often as it is due, in turns, so that what else happens on the machine meets all alike."""
+    """Interleave the due runs, so that background noise on the machine affects all faults equally."""
     return [fault for made in range(max(due.values(), default=0)) for fault, count in due.items() if count > made]

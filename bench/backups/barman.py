@@ -1,7 +1,7 @@
-"""barman-cloud beside ours: a base backup into the same S3 server, its restore, and WAL as an archive_command sends it.
+"""Measure barman-cloud against the same S3 server: base backup, restore and WAL archiving.
 
-It encrypts nothing itself, so it has less to do than the others. Debian's 3.4 knows gzip, and snappy where another
-package is there; gzip is what its manual begins with. It has no incremental backups.
+It does less work than the others, because it does not encrypt. Debian's 3.4 supports gzip, which its manual lists
+first, and snappy with an extra package. It has no incremental backups.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ def _environment(bed: Bed) -> dict[str, str]:
         "AWS_SECRET_ACCESS_KEY": bed.store.secret_key,
         "AWS_DEFAULT_REGION": REGION,
         "AWS_CA_BUNDLE": str(bed.store.ca_file),
-        "PYTHONPATH": "",  # it has its own
+        "PYTHONPATH": "",  # barman uses its own packages
     }
 
 
@@ -42,7 +42,7 @@ def physical(bed: Bed) -> tuple[Run, Run]:
     how = ["--gzip", "--immediate-checkpoint", "--jobs", str(bed.jobs), "--host", str(bed.place), "--user", "postgres"]
     backup = timed("barman-cloud gzip, physical", ["barman-cloud-backup", *store, *how, *place], _environment(bed))
     backup = replace(backup, stored=bytes_in(folder))
-    (made,) = (folder / _PREFIX / _SERVER / "base").iterdir()  # by its time, which only the store knows
+    (made,) = (folder / _PREFIX / _SERVER / "base").iterdir()  # named by a timestamp that only the store has
     restored = bed.place / "restored"
     words = ["barman-cloud-restore", *store, *place, made.name, str(restored)]
     restore = timed("barman-cloud gzip, restore", words, _environment(bed))
@@ -53,7 +53,7 @@ def physical(bed: Bed) -> tuple[Run, Run]:
 
 
 def wal(bed: Bed, segments: Sequence[Path]) -> Run:
-    """One process for each segment, one after the other, as PostgreSQL calls it."""
+    """Archive the segments sequentially with one process each, as archive_command would."""
     bed.bucket("barmanwal")
     send = "barman-cloud-wal-archive --cloud-provider aws-s3 --gzip --endpoint-url"
     loop = f'for f in "$@"; do {send} {bed.store.endpoint} s3://barmanwal/{_PREFIX} {_SERVER} "$f" || exit 1; done'

@@ -1,9 +1,9 @@
-"""A restore beside the present data directory: ours takes from it what is the same, pgBackRest's --delta puts it right.
+"""Compare restores that reuse an existing data directory: Matriarch's --reuse and pgBackRest's --delta.
 
-The same backup is gone back to from two later states: one where the newest rows of the tables changed, as most of an
-application's changes are, and one where stretches all over them did. Ours fills a second directory and leaves the
-present one as it is; pgBackRest needs its server stopped, and writes only what differs into that very directory, which
-is less to write. Both read the present one from the page cache as far as it is there.
+One backup is restored from two later states. In the first the newest rows have changed, which is typical of
+applications. In the second the changes are scattered. Matriarch fills a new directory and leaves the existing one
+intact. pgBackRest needs the server stopped and overwrites only the differences, so it writes less. Both read the
+existing directory from the page cache where possible.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from bench.backups.peers import BIN, DATABASE, Bed, check
 from bench.common.timed import Run, timed
 
 SHARE = 0.02  # of the rows that change
-_STRETCH = 200  # rows that change together, where changes are all over
+_STRETCH = 200  # consecutive rows per scattered change
 CHANGES = {  # which rows
     "newest": "{key} > (SELECT max({key}) FROM {table}) * (1 - {share})",
     "scattered": "{key} % {every} < {stretch}",
@@ -26,18 +26,18 @@ _TABLES = (("orders", "id", "customer"), ("pgbench_accounts", "aid", "abalance")
 
 
 def measure(bed: Bed) -> Iterator[tuple[list[Run], dict[str, float]]]:
-    """The runs and their ratios, for one kind of change after the other."""
+    """Yield the runs and their ratios for each kind of change."""
     _back_up(bed)
     for name, rows in CHANGES.items():
         _change(bed, rows)
-        four = _restores(bed, name)
-        yield list(four.values()), ratios(name, four)
+        runs = _restores(bed, name)
+        yield list(runs.values()), ratios(name, runs)
     bed.emptied("ours")
     bed.emptied("theirs")
 
 
 def ratios(name: str, runs: Mapping[str, Run]) -> dict[str, float]:
-    """Above 1: reuse is faster than all of it; ours is faster than theirs."""
+    """Return the speed-ups of reuse over a full restore, and of Matriarch over pgBackRest."""
     return {
         f"reuse_vs_full_{name}": round(runs["full"].seconds / runs["reuse"].seconds, 2),
         f"their_delta_vs_full_{name}": round(runs["their full"].seconds / runs["their delta"].seconds, 2),
@@ -67,7 +67,7 @@ def _change(bed: Bed, rows: str) -> None:
 
 
 def _restores(bed: Bed, name: str) -> dict[str, Run]:
-    """`present`: the directory as it is now, of a server that was lost."""
+    """Run all four restores. `present` is a copy of the data directory, as a crashed server would leave it."""
     present = bed.place / "present"
     restored = bed.place / "restored"
     subprocess.run(["cp", "-a", str(bed.data), str(present)], check=True)

@@ -1,4 +1,4 @@
-"""What an incremental backup saves, on the PostgreSQL that ships, beside PostgreSQL's own in the same run.
+"""Compare Matriarch's incremental backups with PostgreSQL's own, on the shipped PostgreSQL version.
 
     python3 bench/backups/incremental.py [--size 1] [--touched 2] [--json]
 
@@ -8,8 +8,8 @@ A filled server is backed up in full, some per cent of its rows are changed at r
 the chain is restored. Ours stores encrypted in a real S3 server over TLS; the peer is `pg_basebackup --incremental`
 into a folder of plain files, and `pg_combinebackup`, which is less work: nothing is compressed, encrypted or sent.
 pgBackRest is measured by bench/backup.py (`--parts incremental`).
-What the summaries cost is the summarizer's own processor time for each GB of WAL. The last line is JSON; `error` in it
-says what ended the measurement early.
+The cost of WAL summaries is the summarizer's CPU time per GB of WAL. The last line is JSON, in which `error` explains
+an aborted run.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from __future__ import annotations
 import sys
 from pathlib import Path
 
-if not __package__:  # run as a file, perhaps by a Python that has nothing of what is imported below
+if not __package__:  # run as a script, possibly by a Python without the dependencies
     sys.path[0] = str(Path(__file__).resolve().parents[2])
     from bench.environment import enter
 
@@ -56,14 +56,14 @@ _FILL = """CREATE TABLE orders AS SELECT i AS id, i % 10000 AS customer,
 
 
 def parser() -> argparse.ArgumentParser:
-    made = argparse.ArgumentParser(
+    cli = argparse.ArgumentParser(
         prog="bench/backups/incremental.py", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
-    made.add_argument("--size", type=float, default=1.0, help="GB (10^9 bytes) of tables; default: 1")
-    made.add_argument("--touched", type=float, default=2.0, help="per cent of the table's stretches that are changed")
-    made.add_argument("--jobs", type=positive, default=2)
-    made.add_argument("--json", action="store_true", help="nothing but JSON on stdout")
-    return made
+    cli.add_argument("--size", type=float, default=1.0, help="GB (10^9 bytes) of tables; default: 1")
+    cli.add_argument("--touched", type=float, default=2.0, help="percentage of the rows to change")
+    cli.add_argument("--jobs", type=positive, default=2)
+    cli.add_argument("--json", action="store_true", help="print only JSON on stdout")
+    return cli
 
 
 def tools(folder: Path) -> None:
@@ -78,16 +78,16 @@ def tools(folder: Path) -> None:
 
 
 def change(server: Postgres, rows: int, per_cent: float) -> None:
-    """Stretches of 200 rows here and there, as an application's day leaves them."""
+    """Update scattered ranges of 200 rows, to resemble a day of application writes."""
     every = round(200 * 100 / per_cent)
     server.sql(f"UPDATE orders SET customer = customer + 1 WHERE id % {every} < 200", "CHECKPOINT")
 
 
 def summarizer(server: Postgres) -> tuple[float, int, int]:
-    """CPU seconds of the process, bytes of WAL so far, bytes of its files."""
+    """Return the WAL summarizer's CPU seconds, the bytes of WAL written, and the bytes of summaries."""
     (pid,) = server.sql("SELECT summarizer_pid FROM pg_get_wal_summarizer_state()")[0]
     (wal,) = server.sql("SELECT pg_current_wal_insert_lsn() - '0/0'::pg_lsn")[0]
-    # The program runs in a namespace of its own users, not of its own processes: the number is this machine's.
+    # The server has its own user namespace but no PID namespace, so the PID is valid on the host.
     fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
     cpu = (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
     return cpu, int(wal), bytes_in(server.folder / "data" / "pg_wal" / "summaries")
@@ -132,7 +132,7 @@ def theirs(server: Postgres, name: str, to: Path, parent: Path | None) -> Run:
 
 @dataclass(slots=True)
 class Measured:
-    """What is known so far; it stays when a later run fails."""
+    """The results so far, which are kept if a later run fails."""
 
     runs: list[Run] = field(default_factory=list)
     size: int = 0  # bytes of the server's files
@@ -141,7 +141,7 @@ class Measured:
 
 @contextmanager
 def filled(folder: Path, size: float) -> Iterator[tuple[Postgres, int]]:
-    """A server that writes summaries, with a table of `size` GB, and the number of its rows."""
+    """Yield a server with WAL summarization and a table of `size` GB, and the table's row count."""
     server = Postgres(folder).create()
     try:
         server.sql("ALTER SYSTEM SET summarize_wal = on", "ALTER SYSTEM SET max_wal_size = '2GB'",
@@ -165,51 +165,51 @@ def recycle_wal(server: Postgres) -> None:
     server.sql("CHECKPOINT")
 
 
-def measure(args: argparse.Namespace, folder: Path, known: Measured) -> None:
-    """Fills `known`."""
+def measure(args: argparse.Namespace, folder: Path, results: Measured) -> None:
+    """Run the benchmark, adding to `results` after each step."""
     tools(folder / "bin")
     with s3.temporary(folder / "s3", tls=True) as store, filled(folder / "p", args.size) as (server, rows):
-        known.size = files_in(server.folder / "data")
+        results.size = files_in(server.folder / "data")
         ours = Ours(store, server, args.jobs)
-        known.runs.append(full := ours.backup("Matriarch, full"))
-        known.runs.append(their_full := theirs(server, "pg_basebackup, full", folder / "f", None))
+        results.runs.append(full := ours.backup("Matriarch, full"))
+        results.runs.append(their_full := theirs(server, "pg_basebackup, full", folder / "f", None))
         before = summarizer(server)
         change(server, rows, args.touched)
-        known.runs.append(some := ours.backup("Matriarch, incremental"))
-        known.runs.append(their_some := theirs(server, "pg_basebackup, incremental", folder / "i", folder / "f"))
-        known.figures.update(backup_figures(full, some, their_full, their_some))
-        known.figures.update(summary_figures(before, summarizer(server)))
-        known.runs.append(restore := ours.restore("Matriarch, restore of the chain", folder / "r"))
+        results.runs.append(increment := ours.backup("Matriarch, incremental"))
+        results.runs.append(their_increment := theirs(server, "pg_basebackup, incremental", folder / "i", folder / "f"))
+        results.figures.update(backup_figures(full, increment, their_full, their_increment))
+        results.figures.update(summary_figures(before, summarizer(server)))
+        results.runs.append(restore := ours.restore("Matriarch, restore of the chain", folder / "r"))
         combine = ["pg_combinebackup", str(folder / "f"), str(folder / "i"), "-o", str(folder / "c")]
-        known.runs.append(combined := timed("pg_combinebackup", combine))
-        same(folder / "r", folder / "c")
-        known.figures["restore_vs_pg_combinebackup"] = round(combined.seconds / restore.seconds, 2)
+        results.runs.append(combined := timed("pg_combinebackup", combine))
+        check_same_files(folder / "r", folder / "c")
+        results.figures["restore_vs_pg_combinebackup"] = round(combined.seconds / restore.seconds, 2)
 
 
-def backup_figures(full: Run, some: Run, their_full: Run, their_some: Run) -> dict[str, float]:
-    """`some` are the incremental ones."""
+def backup_figures(full: Run, increment: Run, their_full: Run, their_increment: Run) -> dict[str, float]:
+    """Compare the incremental backups with the full ones and with each other."""
     return {
-        "size_vs_full": round(some.stored / full.stored, 3),
-        "time_vs_full": round(some.seconds / full.seconds, 3),
-        "their_size_vs_full": round(their_some.stored / their_full.stored, 3),
-        "their_time_vs_full": round(their_some.seconds / their_full.seconds, 3),
-        "incremental_vs_pg_basebackup": round(their_some.seconds / some.seconds, 2),
+        "size_vs_full": round(increment.stored / full.stored, 3),
+        "time_vs_full": round(increment.seconds / full.seconds, 3),
+        "their_size_vs_full": round(their_increment.stored / their_full.stored, 3),
+        "their_time_vs_full": round(their_increment.seconds / their_full.seconds, 3),
+        "incremental_vs_pg_basebackup": round(their_increment.seconds / increment.seconds, 2),
     }
 
 
 def summary_figures(before: tuple[float, int, int], after: tuple[float, int, int]) -> dict[str, float]:
-    """Of what `summarizer` said before and after the WAL in question."""
-    cpu, wal, held = (now - then for then, now in zip(before, after, strict=True))
+    """Compute the cost of WAL summaries from two samples of `summarizer`."""
+    cpu, wal, summary_bytes = (now - then for then, now in zip(before, after, strict=True))
     written = wal / GB
     return {
         "wal_gb": round(written, 3),
         "summarizer_cpu_s_per_gb_of_wal": round(cpu / written, 2),
-        "summary_kb_per_gb_of_wal": round(held / 1000 / written, 1),
+        "summary_kb_per_gb_of_wal": round(summary_bytes / 1000 / written, 1),
     }
 
 
-def same(ours: Path, theirs: Path) -> None:
-    """That both hold the same tables, as far as one can see without starting them. Raises SystemExit."""
+def check_same_files(ours: Path, theirs: Path) -> None:
+    """Exit unless our restore has every non-empty relation file of the reference."""
     names = {str(p.relative_to(theirs)) for p in theirs.glob("base/*/[0-9]*") if p.stat().st_size}
     if lost := [n for n in sorted(names) if not (ours / n).exists()]:
         sys.exit(f"the restored chain lacks {lost[0]}")
@@ -219,21 +219,19 @@ def main(arguments: Sequence[str] | None = None) -> int:
     """Entry point."""
     args = parser().parse_args(arguments)
     load = os.getloadavg()[0]
-    known = Measured()
+    results = Measured()
     with Ended("incremental") as ended:
         need_privileges("the postgres image's root file system")
         with tempfile.TemporaryDirectory(prefix="incr", dir="/tmp", ignore_cleanup_errors=True) as name:
             Path(name).chmod(0o755)
-            measure(args, Path(name), known)
+            measure(args, Path(name), results)
             shutil.rmtree(name, ignore_errors=True)
-    size = known.size
+    size = results.size
     if not args.json:
-        print(
-            f"{size / GB:.2f} GB of files, {args.touched} % touched, {args.jobs} threads, {os.cpu_count()} processors,"
-        )
+        print(f"{size / GB:.2f} GB of files, {args.touched} % touched, {args.jobs} threads, {os.cpu_count()} CPUs,")
         print(f"load {load:.1f} to {os.getloadavg()[0]:.1f}\n")
-        print("\n".join([HEAD, *(run.row(size) for run in known.runs)]))
-    print(json.dumps({**known.figures, "gigabytes": round(size / GB, 2), "load": round(load, 1), **ended.why}))
+        print("\n".join([HEAD, *(run.row(size) for run in results.runs)]))
+    print(json.dumps({**results.figures, "gigabytes": round(size / GB, 2), "load": round(load, 1), **ended.why}))
     return ended.code
 
 

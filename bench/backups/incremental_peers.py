@@ -1,9 +1,9 @@
 """An incremental backup of the same changes by Matriarch and by pgBackRest, and the restore of each chain.
 
-Both back up the PostgreSQL that ships, since ours needs the WAL summaries that came with 17. Debian 12's pgBackRest
-(2.45) knows no such server, so that the one of the image's Debian is fetched, once. With its defaults it stores every
-file again that changed; with zstd it also gets its bundles and blocks, and stores the changed blocks alone. Debian 12's
-barman-cloud (3.4) has no incremental backups.
+Both back up the shipped PostgreSQL, because Matriarch needs the WAL summaries of version 17. Debian 12's pgBackRest
+(2.45) does not support it, so the one from the image's Debian release is downloaded once. By default it stores every
+changed file in full. The zstd variant also enables bundling and block incremental backup. Debian 12's barman-cloud
+(3.4) has no incremental backups.
 """
 
 from __future__ import annotations
@@ -26,12 +26,12 @@ if TYPE_CHECKING:
     from bench.common.timed import Run
     from dev.servers.s3 import S3Server
 
-LARGEST = 2.0  # GB: six backups and two restores, which are not to grow with what the other parts measure
-TOUCHED = 2.0  # per cent of the table's stretches
+LARGEST = 2.0  # GB; caps the six backups and two restores, whatever size the other parts use
+TOUCHED = 2.0  # percentage of rows to change
 
 
 def fetched() -> Path:
-    """The pgBackRest of the image's Debian, as a program that only runs with that Debian's libraries."""
+    """Return pgBackRest from the image's Debian release. It runs only with that release's libraries."""
     folder = CACHE / "peers" / base.SUITE
     with lock(CACHE / "peers.lock"):
         if not folder.exists():
@@ -50,7 +50,7 @@ def _download(folder: Path) -> None:
     (folder / "sources.list").write_text(f"deb [signed-by={keys}] {archive} {base.SUITE} main\n")
     for name in ("lists", "cache"):
         (folder / name / "partial").mkdir(parents=True)
-    # Lists of its own: this machine's apt is not to see another release's packages.
+    # Use separate package lists, so that the host's apt does not see another release's packages.
     settings = {
         "Dir::Etc::SourceList": folder / "sources.list",
         "Dir::Etc::SourceParts": "/dev/null",
@@ -66,9 +66,9 @@ def _download(folder: Path) -> None:
 
 
 def install(program: Path, root: Path, wrapper: Path) -> None:
-    """`wrapper` runs it with the image's libraries, but outside of its files, where `localhost` has no address."""
+    """Write a wrapper that uses the image's libraries without entering it, as `localhost` does not resolve there."""
     (loader,) = root.glob("usr/lib/*/ld-linux-*.so.*")
-    # It starts its helpers by the name that it was called by.
+    # pgBackRest starts its workers through argv[0].
     wrapper.write_text(f'#!/bin/sh\nexec {loader} --library-path {loader.parent} --argv0 "$0" {program} "$@"\n')
     wrapper.chmod(0o755)
 
@@ -76,8 +76,8 @@ def install(program: Path, root: Path, wrapper: Path) -> None:
 def measure(
     store: S3Server, folder: Path, size: float, jobs: int, level: int, blocks_only: bool, zstd_only: bool
 ) -> Iterator[tuple[int, list[Run], dict[str, float]]]:
-    """Bytes of the server's files, the runs, and their figures: of the backups first, and then of the restores."""
-    incremental.tools(folder / "bin")  # first on the path from here on, so before Debian 12's pgBackRest
+    """Yield the data size in bytes, the runs and their ratios: first for the backups, then for the restores."""
+    incremental.tools(folder / "bin")  # prepended to PATH, so it shadows Debian 12's pgBackRest
     install(fetched(), rootfs.ensure().path, folder / "bin" / "pgbackrest")
     print("barman-cloud: not measured, since Debian's 3.4 has no incremental backups", file=sys.stderr, flush=True)
     zstd = ["--compress-type=zst", f"--compress-level={level}", "--repo1-bundle", "--repo1-block"]
@@ -88,48 +88,48 @@ def measure(
     if blocks_only or zstd_only:
         del peers["their-gz"]
     with incremental.filled(folder / "p", min(size, LARGEST)) as (server, rows):
-        held = files_in(server.folder / "data")
+        data_bytes = files_in(server.folder / "data")
         bed = Bed(server.folder, server.folder / "data", store, jobs, level)
         ours = incremental.Ours(store, server, jobs, level)
 
-        def all_of(kind: str, option: str) -> dict[str, Run]:
+        def back_up_with_all(kind: str, option: str) -> dict[str, Run]:
             runs = {"ours": ours.backup(f"Matriarch, {kind}")}
-            for bucket, (name, how) in peers.items():
+            for bucket, (name, options) in peers.items():
                 runs[bucket] = bed.pgbackrest_backup(
-                    f"{name}, {kind}", bucket, f"--type={option}", *how, f"--process-max={jobs}"
+                    f"{name}, {kind}", bucket, f"--type={option}", *options, f"--process-max={jobs}"
                 )
             return runs
 
         for bucket in peers:
             bed.bucket(bucket)
             bed.pgbackrest_stanza(bucket)
-        warm(folder / "warm", held)
-        full = all_of("full", "full")
+        warm(folder / "warm", data_bytes)
+        full = back_up_with_all("full", "full")
         incremental.change(server, rows, TOUCHED)
-        some = all_of("incremental", "incr")
-        yield held, [*full.values(), *some.values()], figures(full, some)
+        increments = back_up_with_all("incremental", "incr")
+        yield data_bytes, [*full.values(), *increments.values()], figures(full, increments)
         if not blocks_only:
             restore = ours.restore("Matriarch, restore of the chain", restored := folder / "restored")
             check(restored)
             shutil.rmtree(restored)
             theirs = bed.pgbackrest_restore(f"{peers['their-zst'][0]}, restore of the chain", "their-zst")
             ratio = round(theirs.seconds / restore.seconds, 2)
-            yield held, [restore, theirs], {"incremental_restore_vs_pgbackrest": ratio}
+            yield data_bytes, [restore, theirs], {"incremental_restore_vs_pgbackrest": ratio}
     for bucket in ("ours", *peers):
         bed.emptied(bucket)
 
 
-def figures(full: Mapping[str, Run], some: Mapping[str, Run]) -> dict[str, float]:
-    """`some` are the incremental ones; of ours, of pgBackRest with its defaults, and with zstd and blocks."""
-    if some["ours"].stored > full["ours"].stored / 2:
-        raise DevError(f"the incremental backup stored {some['ours'].stored} bytes: that is a full one")
+def figures(full: Mapping[str, Run], increments: Mapping[str, Run]) -> dict[str, float]:
+    """Compare Matriarch with pgBackRest, both with its defaults and with zstd and block incremental backup."""
+    if increments["ours"].stored > full["ours"].stored / 2:
+        raise DevError(f"the incremental backup stored {increments['ours'].stored} bytes: that is a full one")
     ratios = {
         "full_vs_pgbackrest_blocks": round(full["their-zst"].seconds / full["ours"].seconds, 2),
-        "incremental_size_ratio": round(some["ours"].stored / some["their-zst"].stored, 3),
-        "incremental_size_vs_full": round(some["ours"].stored / full["ours"].stored, 3),
+        "incremental_size_ratio": round(increments["ours"].stored / increments["their-zst"].stored, 3),
+        "incremental_size_vs_full": round(increments["ours"].stored / full["ours"].stored, 3),
     }
     for bucket, peer in (("their-gz", "pgbackrest"), ("their-zst", "pgbackrest_zstd")):
-        if bucket in some:
-            ratios[f"incremental_vs_{peer}"] = round(some[bucket].seconds / some["ours"].seconds, 2)
-            ratios[f"{peer}_incremental_size_vs_full"] = round(some[bucket].stored / full[bucket].stored, 3)
+        if bucket in increments:
+            ratios[f"incremental_vs_{peer}"] = round(increments[bucket].seconds / increments["ours"].seconds, 2)
+            ratios[f"{peer}_incremental_size_vs_full"] = round(increments[bucket].stored / full[bucket].stored, 3)
     return ratios

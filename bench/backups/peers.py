@@ -1,7 +1,7 @@
 """A filled PostgreSQL, and the programs that are measured on it: Matriarch's command line, pgBackRest, pg_dump.
 
-All store in the same S3 server over TLS, encrypted, with as many threads or processes. The server is PostgreSQL 15 of
-Debian 12, since its pgBackRest (2.45) knows no later one.
+All write encrypted data over TLS to the same S3 server, with equal parallelism. The server is Debian 12's PostgreSQL
+15, because that release's pgBackRest (2.45) supports no later version.
 """
 
 from __future__ import annotations
@@ -36,17 +36,19 @@ _PGBENCH = 15_500_000  # bytes of a scale of 1
 
 @contextmanager
 def server(place: Path, size: int) -> Iterator[Path]:
-    """Data directory of a running server with checksums and at least `size` bytes in files beside its WAL, half of them
-    pgbench's tables, half rows as applications have them. Its socket is in `place`."""
+    """Run a server with checksums and its socket in `place`, and yield its data directory.
+
+    It holds at least `size` bytes excluding WAL: half pgbench tables, and half application-like rows.
+    """
     data = place / "data"
     user = pwd.getpwnam("postgres")
     os.chown(place, user.pw_uid, user.pw_gid)
 
-    def run(*words: str) -> None:
-        words = ("setpriv", "--reuid=postgres", "--regid=postgres", "--init-groups", *words)
-        done = subprocess.run(words, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, cwd=place, check=False)
+    def run(*argv: str) -> None:
+        argv = ("setpriv", "--reuid=postgres", "--regid=postgres", "--init-groups", *argv)
+        done = subprocess.run(argv, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, cwd=place, check=False)
         if done.returncode:
-            sys.exit(f"{words[4]} failed: {done.stdout.decode(errors='replace')[-1000:]}")
+            sys.exit(f"{argv[4]} failed: {done.stdout.decode(errors='replace')[-1000:]}")
 
     run(str(BIN / "initdb"), "-k", "-A", "trust", "-E", "UTF8", "--locale=C.UTF-8", "-D", str(data))
     with (data / "postgresql.conf").open("a") as conf:
@@ -70,7 +72,7 @@ def server(place: Path, size: int) -> Iterator[Path]:
         sql(_ORDERS)
         rows = 0
         missing = size - files_in(data)
-        while missing > 0 or not rows:  # what is there is counted: a page holds more rows than one would think
+        while missing > 0 or not rows:  # measure again, because _ROW overestimates the row size
             more = max(1000, missing // _ROW)
             sql(_FILL.format(first=rows + 1, last=rows + more))
             rows, missing = rows + more, size - files_in(data)
@@ -90,14 +92,14 @@ class Bed:
     level: int  # of zstd, for both
 
     def bucket(self, name: str) -> Path:
-        """A new bucket; the folder that the S3 server keeps it in."""
+        """Create a bucket, and return its directory on the S3 server."""
         self.store.make_bucket(name)
         return Path(self.store.folder) / "data" / name
 
     def emptied(self, name: str) -> None:
         shutil.rmtree(Path(self.store.folder) / "data" / name)
 
-    def ours(self, name: str, bucket: str, *words: str) -> Run:
+    def ours(self, name: str, bucket: str, *argv: str) -> Run:
         environment = {
             "PATH": f"{BIN}:{os.environ['PATH']}",
             "BACKUP_ENCRYPTION_KEY": KEY,
@@ -107,7 +109,7 @@ class Bed:
             "AWS_CA_BUNDLE": str(self.store.ca_file),
         }
         where = ["--store", f"s3://{bucket}/c", "--endpoint", self.store.endpoint]
-        return timed(name, [sys.executable, "-m", "matriarch.cli.main", *words, *where], environment)
+        return timed(name, [sys.executable, "-m", "matriarch.cli.main", *argv, *where], environment)
 
     @property
     def url(self) -> str:
@@ -117,8 +119,8 @@ class Bed:
         """The backup and its restore."""
         folder = self.bucket("ours")
         jobs = ["--jobs", str(self.jobs)]
-        how = ["--method", "physical", "--pgdata", str(self.data), "--level", str(self.level)]
-        backup = self.ours("Matriarch, physical", "ours", "backup", *how, *jobs, "--url", self.url)
+        options = ["--method", "physical", "--pgdata", str(self.data), "--level", str(self.level)]
+        backup = self.ours("Matriarch, physical", "ours", "backup", *options, *jobs, "--url", self.url)
         restored = self.place / "restored"
         backup = replace(backup, stored=bytes_in(folder))
         restore = self.ours("Matriarch, restore", "ours", "restore", "--to-directory", str(restored), *jobs)
@@ -135,8 +137,8 @@ class Bed:
         return run
 
     def pgbackrest_options(self, bucket: str) -> tuple[list[str], list[str], dict[str, str]]:
-        """For every command of it, for those beside the server, and the environment."""
-        # By name, since pgBackRest does not look for addresses in a certificate.
+        """Return the common options, the options for commands that access the server, and the environment."""
+        # Connect by host name, because pgBackRest ignores IP addresses in certificates.
         common = [
             "--stanza=b", "--repo1-type=s3", "--repo1-path=/c", f"--repo1-s3-bucket={bucket}",
             f"--repo1-s3-region={REGION}", "--repo1-s3-endpoint=localhost", "--repo1-s3-uri-style=path",
@@ -144,38 +146,38 @@ class Bed:
             f"--repo1-storage-ca-file={self.store.ca_file}", "--repo1-cipher-type=aes-256-cbc",
             f"--lock-path={self.place}/lock", "--log-level-console=warn", "--log-level-file=off",
         ]  # fmt: skip
-        here = [f"--pg1-path={self.data}", f"--pg1-socket-path={self.place}", "--pg1-user=postgres"]
+        server_options = [f"--pg1-path={self.data}", f"--pg1-socket-path={self.place}", "--pg1-user=postgres"]
         environment = {
             "PGBACKREST_REPO1_CIPHER_PASS": KEY,
             "PGBACKREST_REPO1_S3_KEY": self.store.access_key,
             "PGBACKREST_REPO1_S3_KEY_SECRET": self.store.secret_key,
         }
-        return common, here, environment
+        return common, server_options, environment
 
     def pgbackrest_stanza(self, bucket: str) -> None:
-        common, here, environment = self.pgbackrest_options(bucket)
+        common, server_options, environment = self.pgbackrest_options(bucket)
         subprocess.run(
-            ["pgbackrest", *common, *here, "--no-online", "stanza-create"],
+            ["pgbackrest", *common, *server_options, "--no-online", "stanza-create"],
             check=True, env={**os.environ, **environment}, stdout=sys.stderr,
         )  # fmt: skip
 
-    def pgbackrest_backup(self, name: str, bucket: str, *how: str) -> Run:
-        """`how`: its type, codec and processes."""
+    def pgbackrest_backup(self, name: str, bucket: str, *options: str) -> Run:
+        """Time a backup. `options` holds the options for its type, compression and parallelism."""
         folder = Path(self.store.folder) / "data" / bucket
-        common, here, environment = self.pgbackrest_options(bucket)
+        common, server_options, environment = self.pgbackrest_options(bucket)
         before = bytes_in(folder)
         # Our backup holds its WAL; pgBackRest would wait for an archive, so it is not asked to check one.
         always = ["--repo1-retention-full=1", "--start-fast", "--no-archive-check"]
-        run = timed(name, ["pgbackrest", *common, *here, *how, *always, "backup"], environment)
+        run = timed(name, ["pgbackrest", *common, *server_options, *options, *always, "backup"], environment)
         return replace(run, stored=bytes_in(folder) - before)
 
     def pgbackrest_restore(self, name: str, bucket: str) -> Run:
-        """Into a new directory, which is gone again afterwards."""
+        """Time a restore into a temporary directory."""
         common, _, environment = self.pgbackrest_options(bucket)
         restored = self.place / "restored"
         restored.mkdir(mode=0o700)
-        words = ["pgbackrest", *common, f"--pg1-path={restored}", f"--process-max={self.jobs}", "restore"]
-        run = timed(name, words, environment)
+        argv = ["pgbackrest", *common, f"--pg1-path={restored}", f"--process-max={self.jobs}", "restore"]
+        run = timed(name, argv, environment)
         check(restored)
         shutil.rmtree(restored)
         return run
@@ -196,10 +198,10 @@ class Bed:
         return timed("pg_dump to /dev/null", ["sh", "-c", f"{self._dump} >/dev/null"])
 
     def pipeline(self) -> Run:
-        """What one writes by hand; into a file on the same disk, which is less work than a store."""
+        """Time a typical shell pipeline. It writes a local file, which is cheaper than an object store."""
         out = self.place / "dump.gz.enc"
         seal = f"openssl enc -aes-256-ctr -K {KEY} -iv {'00' * 16}"
-        # sync: our backup is on the store's disk too when it says that it is done.
+        # Sync for fairness: Matriarch's backup is also on disk when it completes.
         text = f"set -e -o pipefail; {self._dump} | gzip -6 | {seal} >{out}; sync -d {out}"
         run = timed("pg_dump, gzip -6, openssl", ["bash", "-c", text])
         run = replace(run, stored=out.stat().st_size)
@@ -221,7 +223,7 @@ def warm(place: Path, size: int) -> None:
 
 
 def check(restored: Path) -> None:
-    """That there is a whole server in it. Raises SystemExit."""
+    """Exit unless the directory looks like a restored data directory."""
     if not (restored / "global" / "pg_control").exists() or not (restored / "base").is_dir():
         sys.exit(f"{restored} holds no restored server")
 

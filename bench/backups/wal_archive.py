@@ -1,13 +1,13 @@
-"""How fast a backlog of WAL is archived, and what it costs, on this machine.
+"""Measure the speed and cost of archiving a WAL backlog.
 
     python -m bench.backups.wal_archive [--segments 200] [--level 1] [--json]
 
 It needs root, for the file system of the PostgreSQL image.
 
-pgbench fills the segments: none is padded by a switch. The archiver, a process of its own, then stores them encrypted
-in a real S3 server on the same machine, while PostgreSQL asks for one after the other with the compiled client. Two
-rates: until all are stored, and until PostgreSQL knows of all. CPU seconds are the archiver's own; the S3 server and
-PostgreSQL take theirs from the same processors. With --json the last line has the figures.
+pgbench fills the segments, so none is padded by a switch. The archiver process then stores them encrypted in a real S3
+server on this machine, while PostgreSQL requests them one by one through the compiled client. One rate runs until all
+segments are stored, the other until all are acknowledged to PostgreSQL. CPU seconds are the archiver's alone, though it
+shares the CPUs with S3 and PostgreSQL. With --json the last line has the results.
 """
 
 from __future__ import annotations
@@ -35,10 +35,10 @@ SEGMENT = 16 << 20
 
 
 def fill(server: Postgres, segments: int) -> set[str]:
-    """Lets pgbench write until so many segments wait to be archived; their names."""
+    """Run pgbench until `segments` new segments await archiving. Return those that were ready before."""
     where = ["-h", str(server.folder), "-U", "postgres", "postgres"]
     subprocess.run(["pgbench", "-i", "-q", "-s", "20", *where], check=True, capture_output=True)
-    # What the initialisation wrote is no work of pgbench's: it goes first, and is not counted.
+    # The WAL of the initial load is archived first and not counted.
     server.sql("SELECT pg_switch_wal()", "CHECKPOINT")
     before = ready(server)
     while len(found := {n for n in ready(server) - before if len(n) == 24}) < segments:
@@ -48,14 +48,14 @@ def fill(server: Postgres, segments: int) -> set[str]:
 
 
 def cpu_and_memory(pid: int) -> tuple[float, int]:
-    """CPU seconds and the most MiB that were resident."""
+    """Return the CPU seconds and the peak resident memory in MiB."""
     fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
     peak = int(Path(f"/proc/{pid}/status").read_text().split("VmHWM:")[1].split()[0]) >> 10
     return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK"), peak
 
 
 def measure(segments: int, level: int) -> dict[str, float]:
-    """Raises AssertionError or CalledProcessError when something does not work."""
+    """Run the benchmark. Raises AssertionError or CalledProcessError on failure."""
     with tempfile.TemporaryDirectory(prefix="wal", dir="/tmp", ignore_cleanup_errors=True) as name:
         folder = Path(name)
         root = rootfs.ensure().path
@@ -73,7 +73,7 @@ def measure(segments: int, level: int) -> dict[str, float]:
             server = Postgres(folder / "p").create()
             server.stop()
             archiver = Archiver.create(folder / "a", spec, server.folder / "data", level=level)
-            # Many checkpoints: full pages are what most WAL consists of.
+            # Checkpoint often, because most WAL consists of full-page images.
             archiving(server, archiver, "synchronous_commit = off", "max_wal_size = 96MB")
             server.start()
             try:
@@ -112,12 +112,12 @@ def _archive(server: Postgres, archiver: Archiver, before: set[str]) -> dict[str
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--segments", type=positive, default=200)
-    parser.add_argument("--level", type=int, default=1, help="of zstd")
+    parser.add_argument("--level", type=int, default=1, help="zstd level")
     parser.add_argument("--json", action="store_true")
     args = parser.parse_args()
     load = os.getloadavg()[0]
     found = measure(args.segments, args.level)
-    print(f"zstd level {args.level}, {os.cpu_count()} processors, {platform.machine()}, load before it {load:.1f}")
+    print(f"zstd level {args.level}, {os.cpu_count()} CPUs, {platform.machine()}, load before it {load:.1f}")
     for name, value in found.items():
         print(f"{name:30} {value}")
     if args.json:

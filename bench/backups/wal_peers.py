@@ -1,8 +1,8 @@
-"""The WAL of pgbench through pgBackRest's archive-push and barman-cloud-wal-archive, into the same S3 server.
+"""Archive pgbench's WAL to the same S3 server with pgBackRest's archive-push and barman-cloud-wal-archive.
 
-On PostgreSQL 15, which the peers of Debian 12 know; ours is measured on the PostgreSQL that ships (walarchive), whose
-WAL pgbench fills in the same way. PostgreSQL's own archiver is played by a loop: it calls for one segment after the
-other. pgBackRest is asynchronous with --jobs processes, so that most of its calls find their segment stored already.
+This uses PostgreSQL 15, which the peers in Debian 12 support. wal_archive.py measures Matriarch with the same load on
+the shipped version. A shell loop stands in for PostgreSQL's archiver. pgBackRest runs asynchronously with --jobs
+processes, so most calls find their segment already stored.
 """
 
 from __future__ import annotations
@@ -24,11 +24,11 @@ if TYPE_CHECKING:
 
     from bench.backups.peers import Bed
 
-_SLOW = 20  # segments for who takes about a second for each
+_SLOW = 20  # fewer segments for barman-cloud, which takes about a second for each
 
 
 def backlog(bed: Bed, segments: int) -> list[Path]:
-    """That many segments full of pgbench's changes that wait to be archived, in order."""
+    """Fill `segments` WAL segments with pgbench without archiving them, and return them in order."""
     where = ["-h", str(bed.place), "-U", "postgres"]
 
     def sql(*statements: str) -> None:
@@ -37,7 +37,7 @@ def backlog(bed: Bed, segments: int) -> list[Path]:
             subprocess.run(words, check=True, stdout=subprocess.DEVNULL)
 
     status = bed.data / "pg_wal" / "archive_status"
-    # Many checkpoints: full pages are what most WAL consists of.
+    # Checkpoint often, because most WAL consists of full-page images.
     sql("ALTER SYSTEM SET max_wal_size = '96MB'", "ALTER SYSTEM SET synchronous_commit = off", "SELECT pg_switch_wal()")
     sql("ALTER SYSTEM SET archive_command = 'false'", "SELECT pg_reload_conf()", "SELECT pg_sleep(1)")
     before = {f.stem for f in status.glob("*.ready")}
@@ -50,26 +50,26 @@ def backlog(bed: Bed, segments: int) -> list[Path]:
 
 def pgbackrest(bed: Bed, segments: list[Path], codec: str, level: int | None) -> Run:
     folder = bed.bucket("theirwal")
-    spool = bed.place / f"spool-{codec}"  # it believes what is written down there to be stored
+    spool = bed.place / f"spool-{codec}"  # pgBackRest skips segments that its spool lists as stored
     spool.mkdir()
     common, _, environment = bed.pgbackrest_options("theirwal")
     bed.pgbackrest_stanza("theirwal")
-    # The process that it leaves behind to push takes no secrets from its environment.
+    # The asynchronous process does not read secrets from the environment.
     config = bed.place / "pgbackrest.conf"
     words = [w.removeprefix("--") for w in common] + [
         f"{n[11:].lower().replace('_', '-')}={v}" for n, v in environment.items()
     ]
     config.write_text("\n".join(["[global]", *(w for w in words if not w.startswith("stanza=")), ""]))
-    how = [f"--compress-type={codec}", *([] if level is None else [f"--compress-level={level}"])]
-    how += ["--archive-async", f"--process-max={bed.jobs}", f"--spool-path={spool}"]
+    options = [f"--compress-type={codec}", *([] if level is None else [f"--compress-level={level}"])]
+    options += ["--archive-async", f"--process-max={bed.jobs}", f"--spool-path={spool}"]
     push = " ".join(
         f"'{w}'"
-        for w in ["pgbackrest", f"--config={config}", "--stanza=b", f"--pg1-path={bed.data}", *how, "archive-push"]
+        for w in ["pgbackrest", f"--config={config}", "--stanza=b", f"--pg1-path={bed.data}", *options, "archive-push"]
     )
     loop = f'for f in "$@"; do {push} "$f" || exit 1; done'
     name = f"pgBackRest {codec} {'default' if level is None else level}, WAL"
     run = timed(name, ["sh", "-c", loop, "sh", *map(str, segments)], {})
-    _ended(bed.place / "lock" / "b-archive.lock")
+    _wait_for_unlock(bed.place / "lock" / "b-archive.lock")
     stored = sum(1 for f in folder.rglob("0*-*") if f.is_file())
     if stored < len(segments):
         sys.exit(f"pgBackRest stored {stored} of {len(segments)} segments")
@@ -77,8 +77,8 @@ def pgbackrest(bed: Bed, segments: list[Path], codec: str, level: int | None) ->
     return run
 
 
-def _ended(lock: Path, seconds: float = 120.0) -> None:
-    """Until the process that pushes in the background let go of its lock."""
+def _wait_for_unlock(lock: Path, seconds: float = 120.0) -> None:
+    """Wait until the asynchronous archive-push process releases its lock."""
     deadline = time.monotonic() + seconds
     with lock.open("a") as file:
         while time.monotonic() < deadline:
@@ -90,7 +90,7 @@ def _ended(lock: Path, seconds: float = 120.0) -> None:
 
 
 def measure(bed: Bed, segments: int) -> Iterator[tuple[str, float]]:
-    """Segments a second of each, as soon as it is measured."""
+    """Yield each peer's rate in segments per second as soon as it is measured."""
     files = backlog(bed, segments)
     few = files[:_SLOW]
     yield "wal_pgbackrest_segments_per_s", _rate(pgbackrest(bed, files, "gz", None), files)

@@ -1,9 +1,9 @@
-"""How long a new cluster takes: from `kubectl apply` to three instances ready and a first write acknowledged.
+"""Measure the time from `kubectl apply` to three ready instances and the first acknowledged write.
 
     python -m bench.cluster.creation --runs 5
 
-Images are present on the nodes; volumes are made by the cluster's default storage class. Uses the demo's Kubernetes
-when that is up, else one of the benches' own, and installs the operator of the present sources.
+Images are preloaded, and volumes come from the default storage class. The benchmark uses the demo's Kubernetes if it is
+running, or else its own, and installs the operator from this tree.
 """
 
 from __future__ import annotations
@@ -38,7 +38,7 @@ class Creation:
 
 
 def measure(kubectl: Kubectl, instances: int, timeout: float = 300) -> Creation:
-    """Makes a cluster in a namespace of its own, measures, and removes it with its volumes."""
+    """Time the creation of a cluster in a new namespace, then delete it with its volumes."""
     namespace = f"creation-{uuid.uuid4().hex[:6]}"
     kubectl.run("create", "namespace", namespace)
     cluster = Cluster(kubectl, namespace, "fresh")

@@ -1,7 +1,7 @@
-"""Plain PostgreSQL to compare with: one primary and two standbys by streaming, and nothing beside them.
+"""The baseline for throughput: plain PostgreSQL with one primary and two streaming standbys.
 
-The same image, nodes, requests, volumes, settings and rule of replication as the cluster it is compared with; only what
-names that cluster's own files and peers is left out of the settings. No agent, no fencing, no failover.
+It has the same image, nodes, requests, volumes, settings and commit quorum as the compared cluster, except for settings
+that name that cluster's files and peers. There is no agent, fencing or failover.
 """
 
 from __future__ import annotations
@@ -54,7 +54,7 @@ exec postgres -D {data}
 
 
 def settings_file(settings: Mapping[str, str]) -> str:
-    """postgresql.conf out of a cluster's own settings, by name."""
+    """Render postgresql.conf from the compared cluster's settings."""
     own = {
         "listen_addresses": "*",
         "unix_socket_directories": "/run/matriarch",
@@ -69,22 +69,24 @@ def settings_file(settings: Mapping[str, str]) -> str:
 
 
 def objects(*, image: str, nodes: list[str], settings: Mapping[str, str], tls: str, spec: Object) -> list[Object]:
-    """Everything; `nodes` are those of the primary and of both standbys, `tls` the Secret with a server certificate,
-    `spec` the compared cluster's (resources and volumes are taken from it).
+    """Return all manifests.
+
+    `nodes` lists the primary's node and then the standbys'. `tls` names the Secret with the server certificate.
+    Resources and volume size come from `spec`, the compared cluster's spec.
     """
     files = {
         "postgresql.conf": settings_file(settings),
         "pg_hba.conf": HBA,
         "start": START.format(data=_DATA, name=NAME),
     }
-    made: list[Object] = [
+    manifests: list[Object] = [
         {"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": NAME, "labels": LABELS}, "data": files}
     ]
     for number, node in enumerate(nodes):
         name = f"{NAME}-{number}"
         claim = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": spec["storage"]["size"]}}}
         selector = {**LABELS, "instance": name}
-        made += [
+        manifests += [
             {
                 "apiVersion": "v1",
                 "kind": "PersistentVolumeClaim",
@@ -104,7 +106,7 @@ def objects(*, image: str, nodes: list[str], settings: Mapping[str, str], tls: s
                 "spec": _pod(name, image, node, tls, spec.get("resources", {})),
             },
         ]
-    return made
+    return manifests
 
 
 def _pod(name: str, image: str, node: str, tls: str, resources: Object) -> Object:
@@ -112,12 +114,12 @@ def _pod(name: str, image: str, node: str, tls: str, resources: Object) -> Objec
     return {
         "nodeSelector": {"kubernetes.io/hostname": node},
         "enableServiceLinks": False,
-        # Only a new volume is given to the group: PostgreSQL refuses a data folder that a group may write to.
+        # Run as the image's postgres user.
         "securityContext": {
             "runAsUser": _UID,
             "runAsGroup": _UID,
             "fsGroup": _UID,
-            # Only a new volume is given to the group: PostgreSQL refuses a data folder that a group may write to.
+            # Apply fsGroup only to a new volume, because PostgreSQL rejects a group-writable data directory.
             "fsGroupChangePolicy": "OnRootMismatch",
         },
         "containers": [
@@ -150,7 +152,7 @@ def _pod(name: str, image: str, node: str, tls: str, resources: Object) -> Objec
 
 @dataclass(frozen=True, slots=True)
 class Plain:
-    """The compared cluster's double, in its namespace."""
+    """A plain PostgreSQL counterpart of the cluster `of`, in the same namespace."""
 
     of: Cluster
 
@@ -159,19 +161,19 @@ class Plain:
         return self.of.kubectl
 
     def create(self, image: str) -> None:
-        """Makes it beside the cluster that is up, with the same application role and database."""
+        """Create the instances next to the running cluster, with the same application role and database."""
         self.remove()
         primary = self.of.primary
         order = [primary, *(name for name in self.of.instances() if name != primary)]
         found = self._kubectl.need("databasecluster", self.of.name, self.of.namespace)
-        made = objects(
+        manifests = objects(
             image=image,
             nodes=[self.of.node_of(name) for name in order],
             settings=self._settings(primary),
             tls=f"{primary}-tls",
             spec=found["spec"],
         )
-        self._kubectl.apply(*made, namespace=self.of.namespace)
+        self._kubectl.apply(*manifests, namespace=self.of.namespace)
         wait("plain PostgreSQL with two standbys", self._streaming, timeout=180, poll=1)
         credentials = self.of.credentials()
         for statement in (
@@ -186,7 +188,7 @@ class Plain:
         self._kubectl.run("delete", "persistentvolumeclaim,service,configmap", *chosen, timeout=120)
 
     def sql(self, statement: str) -> str:
-        """What psql printed at the primary, as superuser."""
+        """Run a statement on the primary as superuser, and return psql's output."""
         return self._psql(f"{NAME}-0", "/run/matriarch", statement)
 
     def _psql(self, pod: str, socket: str, statement: str) -> str:
@@ -216,7 +218,7 @@ class Plain:
 
 
 def client_pod(name: str, image: str, node: str) -> Any:
-    """A pod that only waits for `kubectl exec`: the benchmark's client, on a node of its own choice."""
+    """Return an idle Pod on `node`, in which the benchmark runs its client with `kubectl exec`."""
     return {
         "apiVersion": "v1",
         "kind": "Pod",

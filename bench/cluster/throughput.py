@@ -1,12 +1,12 @@
-"""What the operator costs: pgbench on its cluster against plain PostgreSQL, and what the agent takes when all is idle.
+"""Measure the operator's overhead: pgbench throughput against plain PostgreSQL, and idle resource usage.
 
     python3 bench/cluster/throughput.py --pairs 10 --seconds 20
 
-Plain PostgreSQL has the same image, nodes, requests, volumes, settings and two standbys of which one must have every
-commit on disk. The same client pod runs pgbench against both in turn, in pairs whose order alternates; each pair gives
-one ratio, and the median of the ratios counts: what else happens on the machine meets both halves of a pair alike. Then
-nothing runs, and the memory (Pss) and the CPU time of all Matriarch processes in each Pod are measured.
-Progress goes to stderr. The last line of stdout is one JSON object; `error` in it says what ended the pairs early.
+Plain PostgreSQL has the same image, nodes, requests, volumes and settings, and two standbys of which one must flush
+each commit. One client Pod runs pgbench against both, in pairs of alternating order. The result is the median of the
+pairs' ratios, because background noise affects both halves of a pair alike. Finally, the PSS and CPU time of
+Matriarch's processes in each Pod are measured without load.
+Progress goes to stderr. The last line of stdout is one JSON object; `error` in it explains an aborted run.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from __future__ import annotations
 import sys
 from pathlib import Path
 
-if not __package__:  # run as a file, perhaps by a Python that has nothing of what is imported below
+if not __package__:  # run as a script, possibly by a Python without the dependencies
     sys.path[0] = str(Path(__file__).resolve().parents[2])
     from bench.environment import enter
 
@@ -45,16 +45,16 @@ CLIENT = "bench-client"
 MEBIBYTE = 1 << 20
 
 
-def transactions(said: str) -> float:
-    """Transactions per second, without the time to connect, as pgbench says it. Raises DevError when it does not."""
-    found = re.search(r"^tps = ([0-9.]+)", said, re.MULTILINE)
+def transactions(output: str) -> float:
+    """Parse the TPS, excluding connection time, from pgbench's output. Raises DevError if it is missing."""
+    found = re.search(r"^tps = ([0-9.]+)", output, re.MULTILINE)
     if not found:
-        raise DevError(f"pgbench said no tps: {said[-1000:]}")
+        raise DevError(f"pgbench reported no tps: {output[-1000:]}")
     return float(found.group(1))
 
 
 def order(number: int) -> tuple[str, str]:
-    """Who is first in a pair: by turns, so that neither always runs on the warmer machine."""
+    """Return the order within a pair. It alternates, so that neither side always gets the warmer machine."""
     return ("ours", "plain") if number % 2 == 0 else ("plain", "ours")
 
 
@@ -65,14 +65,14 @@ def ratios(pairs: Sequence[tuple[float, float]]) -> list[float]:
 
 @dataclass(frozen=True, slots=True)
 class Usage:
-    """Of one process: proportional memory in bytes, processor time in seconds since its start."""
+    """A process's PSS in bytes, and its CPU time in seconds."""
 
     pss: int
     cpu: float
 
 
 def usage(pid: int, proc: Path = Path("/proc")) -> Usage:
-    """Of a process that runs. Raises OSError when it is gone."""
+    """Read a process's usage. Raises OSError if it has exited."""
     rollup = (proc / str(pid) / "smaps_rollup").read_text()
     pss = next(int(line.split()[1]) for line in rollup.splitlines() if line.startswith("Pss:"))
     fields = (proc / str(pid) / "stat").read_text().rsplit(")", 1)[1].split()
@@ -86,22 +86,22 @@ def companions(processes: Sequence[Process]) -> list[Process]:
 
 
 def idle(cluster: Cluster, seconds: float) -> dict[str, dict[str, float]]:
-    """For each instance: MiB (Pss) and per cent of one core, over so many seconds without load."""
+    """Measure each instance's PSS in MiB and CPU in percent of one core, over `seconds` without load."""
     found = {name: companions(pod_processes(cluster.pod(name)["metadata"]["uid"])) for name in cluster.instances()}
     before = {name: sum(usage(p.pid).cpu for p in processes) for name, processes in found.items()}
     started = time.monotonic()
     time.sleep(seconds)
-    told = {}
+    by_instance = {}
     for name, processes in found.items():
         took = time.monotonic() - started
         now = [usage(p.pid) for p in processes]
         cpu = sum(one.cpu for one in now) - before[name]
-        told[name] = {
+        by_instance[name] = {
             "pss_mib": round(sum(one.pss for one in now) / MEBIBYTE, 1),
             "cpu_percent": round(100 * cpu / took, 2),
             "processes": len(processes),
         }
-    return told
+    return by_instance
 
 
 @dataclass(frozen=True, slots=True)
@@ -117,7 +117,7 @@ class Pgbench:
         return self.cluster.kubectl.run(*where, "pgbench", *words, self.database.uri, timeout=timeout)
 
     def prepare(self, scale: int) -> None:
-        """Fresh tables: 100,000 rows for each of `scale`."""
+        """Recreate the tables, with 100,000 rows per unit of `scale`."""
         self.run("-i", "-q", "-s", scale, timeout=300)
 
     def measure(self, seconds: int) -> float:
@@ -127,22 +127,22 @@ class Pgbench:
 
 
 def parser() -> argparse.ArgumentParser:
-    made = argparse.ArgumentParser(
+    cli = argparse.ArgumentParser(
         prog="bench/cluster/throughput.py", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
-    made.add_argument("--pairs", type=positive, default=10)
-    made.add_argument("--seconds", type=positive, default=20, help="of each half of a pair (default: 20)")
-    made.add_argument("--clients", type=positive, default=8, help="pgbench's connections (default: 8)")
-    made.add_argument("--scale", type=positive, default=5, help="pgbench's scale (default: 5)")
-    made.add_argument("--idle", type=float, default=60, help="seconds without load at the end (default: 60)")
-    made.add_argument("--name", default=os.environ.get("NAME"), help="the local Kubernetes (default: demo if it is up)")
-    made.add_argument("--namespace", default="bench")
-    made.add_argument("--cluster", default="failover", help="a DatabaseCluster; made when it is not there")
-    return made
+    cli.add_argument("--pairs", type=positive, default=10)
+    cli.add_argument("--seconds", type=positive, default=20, help="length of one pgbench run (default: 20)")
+    cli.add_argument("--clients", type=positive, default=8, help="pgbench's connections (default: 8)")
+    cli.add_argument("--scale", type=positive, default=5, help="pgbench's scale (default: 5)")
+    cli.add_argument("--idle", type=float, default=60, help="seconds without load at the end (default: 60)")
+    cli.add_argument("--name", default=os.environ.get("NAME"), help="the local Kubernetes (default: demo if it is up)")
+    cli.add_argument("--namespace", default="bench")
+    cli.add_argument("--cluster", default="failover", help="a DatabaseCluster; created if missing")
+    return cli
 
 
 def run(args: argparse.Namespace, pairs: list[tuple[float, float]]) -> dict[str, dict[str, float]]:
-    """Each pair of (ours, plain) is in `pairs` as soon as it is over; returns what `idle` says."""
+    """Append each (ours, plain) pair to `pairs` as it completes, and return the idle usage."""
     ground = kubernetes(args.name)
     ours = Matriarch(ground, args.namespace, args.cluster)
     ours.prepare()
@@ -175,12 +175,12 @@ def run(args: argparse.Namespace, pairs: list[tuple[float, float]]) -> dict[str,
             say(f"pair {number + 1}: ours {seen['ours']:.0f} tps, plain {seen['plain']:.0f} tps, ratio {ratio:.3f}")
     finally:
         plain.remove()
-    say(f"nothing for {args.idle:.0f} s")
+    say(f"idling for {args.idle:.0f} s")
     return idle(cluster, args.idle) if args.idle else {}
 
 
-def told(pairs: Sequence[tuple[float, float]]) -> dict[str, Any]:
-    """The figures of the pairs; of none there is only their number."""
+def summarize_pairs(pairs: Sequence[tuple[float, float]]) -> dict[str, Any]:
+    """Return the medians and ratios, or only the count if there are no pairs."""
     if not pairs:
         return {"pairs": 0}
     found = ratios(pairs)
@@ -198,10 +198,10 @@ def main(arguments: Sequence[str] | None = None) -> int:
     args = parser().parse_args(arguments)
     measured = {"machine": machine(), "revision": revision()}
     pairs: list[tuple[float, float]] = []
-    quiet: dict[str, dict[str, float]] = {}
+    idle_usage: dict[str, dict[str, float]] = {}
     with Ended("throughput") as ended:
-        quiet = run(args, pairs)
-    print(json.dumps({**told(pairs), "idle": quiet, **measured, **ended.why}))
+        idle_usage = run(args, pairs)
+    print(json.dumps({**summarize_pairs(pairs), "idle": idle_usage, **measured, **ended.why}))
     return ended.code
 
 

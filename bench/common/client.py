@@ -1,11 +1,11 @@
-"""The outside client of every outage measurement: writes unique rows and remembers what was acknowledged.
+"""The external client for outage measurements. It inserts unique rows and logs which were acknowledged.
 
 It takes a database's plain `uri` unchanged, as an application would: N connections, each of which inserts a new id
 every 10 ms, with a connect timeout of 1 s and a statement timeout of 2 s of its own. After an error it reconnects at
 once, then with a small back-off. It runs as a process of its own, so that nothing else of a benchmark or a demo delays
-it, and it knows nothing of Kubernetes: `--resolve name=address` stands for the DNS that the host has not.
+it, and it knows nothing of Kubernetes: `--resolve name=address` stands for the cluster's DNS.
 
-At SIGUSR1 the clients rest, with their connections open, and at SIGUSR2 they go on.
+SIGUSR1 pauses the clients with their connections open, and SIGUSR2 resumes them.
 
 The uri comes from DATABASE_URL, so that no password is in an argument. One line is logged for each attempt:
 `ended started client id outcome error`, times in nanoseconds of CLOCK_MONOTONIC, outcome one of
@@ -39,7 +39,7 @@ CONNECT_TIMEOUT = 1.0
 STATEMENT_TIMEOUT = 2.0
 INTERVAL = 0.010
 BACK_OFF = (0.0, 0.01, 0.02, 0.05)  # seconds before each further try to connect; the last one repeats
-CROWDED = 0.5  # the same where no connection is free: each try costs both sides the hash of a password
+CROWDED = 0.5  # back-off after "too many connections", because each attempt costs both sides a password hash
 
 TABLE = "CREATE TABLE IF NOT EXISTS outage_writes (id bigint PRIMARY KEY, written timestamptz NOT NULL DEFAULT now())"
 INSERT = "INSERT INTO outage_writes (id) VALUES ($1)"
@@ -47,7 +47,7 @@ INSERT = "INSERT INTO outage_writes (id) VALUES ($1)"
 CLIENT_ERRORS = (asyncpg.PostgresError, asyncpg.InterfaceError, asyncpg.InternalClientError)
 """What asyncpg raises for a connection that broke or was refused, beside OSError and TimeoutError."""
 
-# The server tells with one of these that it ends the session, not that the statement failed: a commit that was
+# These SQLSTATEs mean that the session was terminated, not that the statement failed: a commit that was
 # already local may still become durable (57P01 admin_shutdown, 57P02 crash_shutdown, 57P05 idle_session_timeout).
 SESSION_ENDED = ("57P01", "57P02", "57P05")
 
@@ -71,7 +71,7 @@ class Run:
 
 
 class Resolver(asyncio.SelectorEventLoop):
-    """An event loop that knows some names by itself, as `curl --resolve` does; all others go to the system."""
+    """An event loop with static host name overrides, like `curl --resolve`."""
 
     def __init__(self, names: Mapping[str, str]) -> None:
         super().__init__()
@@ -97,7 +97,7 @@ class Writer:
         self._warned = False
 
     async def write(self, stop: asyncio.Event, busy: asyncio.Event) -> None:
-        """Writes while `busy` is set, until `stop` is; the attempt under way is finished."""
+        """Write while `busy` is set. When `stop` is set, finish the current attempt and return."""
         attempt = failures = 0
         due = time.monotonic()
         while not stop.is_set():
@@ -129,7 +129,7 @@ class Writer:
         try:
             self._connection = await asyncpg.connect(self._uri, timeout=CONNECT_TIMEOUT)
         except (OSError, TimeoutError, *CLIENT_ERRORS) as e:
-            return _words(e)
+            return _describe_error(e)
         self._connection.add_log_listener(self._listen)
         return None
 
@@ -142,9 +142,9 @@ class Writer:
             await self._connection.execute(INSERT, key, timeout=self._timeout)
         except asyncpg.PostgresError as e:
             lost = e.sqlstate in SESSION_ENDED or isinstance(e, asyncpg.PostgresConnectionError)
-            return ("unknown" if lost else "failed"), _words(e)
+            return ("unknown" if lost else "failed"), _describe_error(e)
         except (OSError, TimeoutError, asyncpg.InterfaceError, asyncpg.InternalClientError) as e:
-            return "unknown", _words(e)
+            return "unknown", _describe_error(e)
         # asyncpg calls its listeners in the loop's next turn.
         await asyncio.sleep(0)
         return ("unknown", "WARNING: the wait for replication was cancelled") if self._warned else ("ok", "")
@@ -158,13 +158,13 @@ class Writer:
         self._log.write(f"{time.monotonic_ns()}\t{started}\t{self._client}\t{key}\t{outcome}\t{error}\n")
 
 
-def _words(error: BaseException) -> str:
+def _describe_error(error: BaseException) -> str:
     text = str(error).strip().splitlines()
     return f"{type(error).__name__}: {text[0] if text else ''}"[:200].replace("\t", " ")
 
 
 async def prepare(uri: str, seconds: float = 30.0) -> None:
-    """Makes the table; tries again until `seconds` have passed, then raises the last error."""
+    """Create the table. Retry for `seconds`, then raise the last error."""
     deadline = time.monotonic() + seconds
     while True:
         try:
@@ -201,8 +201,8 @@ async def write(
         busy.set()
 
     loop = asyncio.get_running_loop()
-    for sign in (signal.SIGTERM, signal.SIGINT):
-        loop.add_signal_handler(sign, end)
+    for signum in (signal.SIGTERM, signal.SIGINT):
+        loop.add_signal_handler(signum, end)
     loop.add_signal_handler(signal.SIGUSR1, busy.clear)
     loop.add_signal_handler(signal.SIGUSR2, busy.set)
     if seconds is not None:
@@ -213,8 +213,8 @@ async def write(
     )
 
 
-def _end_with(parent: int) -> None:
-    """Whoever began this may be killed, and could not end it then."""
+def _exit_with_parent(parent: int) -> None:
+    """Terminate when the parent exits, since a killed parent cannot stop this process."""
     while os.getppid() == parent:
         time.sleep(1)
     os.kill(os.getpid(), signal.SIGTERM)
@@ -237,7 +237,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
         return 2
     names = dict(pair.split("=", 1) for pair in args.resolve)
     run = Run(args.run) if args.run is not None else Run.now()
-    threading.Thread(target=_end_with, args=(os.getppid(),), daemon=True).start()
+    threading.Thread(target=_exit_with_parent, args=(os.getppid(),), daemon=True).start()
     with (
         args.log.open("w", buffering=1) as log,
         asyncio.Runner(loop_factory=lambda: Resolver(names)) as runner,

@@ -1,4 +1,4 @@
-"""What the command lines of the benches share: arguments, and an end at which nothing that was measured is lost."""
+"""Shared command-line support for benchmarks: argument types, and aborting without losing results."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 
 
 def positive(text: str) -> int:
-    """An argument that counts what is measured: of nothing there are no figures."""
+    """Parse a count, which must be at least 1."""
     number = int(text)
     if number < 1:
         message = f"{number} is less than 1"
@@ -28,20 +28,19 @@ def positive(text: str) -> int:
 
 
 def place(text: str) -> Path:
-    """An argument that names a file or folder, as seen from where the bench was called."""
+    """Parse a path relative to the directory from which the benchmark was started."""
     return Path(os.environ.get(CALLED_FROM) or Path.cwd()) / text
 
 
 class Ended:
-    """Around a measurement: whatever ends it early is told on stderr, and what was measured can still be printed.
+    """Catches any error that aborts a measurement and logs it, so that partial results can still be printed.
 
     with Ended("failover") as ended:
         measure(found)
     print(json.dumps({**found, **ended.why}))
     return ended.code
 
-    A plain `kill` ends the measurement like an error, and so does a lost terminal: servers end and what was broken is
-    healed.
+    SIGTERM and SIGHUP are handled like errors, so servers are stopped and faults are undone.
     """
 
     def __init__(self, name: str, *, failed: int = 1) -> None:
@@ -70,7 +69,7 @@ class Ended:
             self.code = 128 + signal.SIGINT
             text = "ended by SIGINT"
         elif not isinstance(error, (DevError, SystemExit, subprocess.CalledProcessError)):
-            traceback.print_exception(error)  # nobody expected it: the place matters
+            traceback.print_exception(error)  # unexpected, so show where it came from
             text = f"{type(error).__name__}: {error}"
         self.why = {"error": text}
         print(f"{self._name}: {text}", file=sys.stderr, flush=True)

@@ -1,4 +1,4 @@
-"""What a benchmark must know of a cluster to strike it: the same for ours and for the peer's."""
+"""The interface through which benchmarks inject faults into Matriarch and into a peer."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ class Contender(Protocol):
 
     @property
     def agent(self) -> str:
-        """A part of the command line of the process that decides beside the database."""
+        """A substring of the HA agent's command line."""
 
     @property
     def volume(self) -> str:
@@ -43,7 +43,7 @@ class Contender(Protocol):
         """How a client outside of the cluster reaches the primary."""
 
     def wait_ready(self, *, timeout: float = 180) -> Object:
-        """Until every instance is whole. Raises DevError when it is not after `timeout` seconds."""
+        """Wait until every instance is healthy. Raises DevError after `timeout` seconds."""
 
     def hand_over(self, instance: str) -> None:
         """Asks for a planned switchover to this instance, and does not wait for it."""

@@ -1,4 +1,4 @@
-"""Where the bench runs, and the two clusters that it can put there: ours and the peer's."""
+"""Set up Kubernetes and the clusters under test: Matriarch and its peer."""
 
 from __future__ import annotations
 
@@ -29,36 +29,36 @@ if TYPE_CHECKING:
 DEMO = "demo"
 OWN = "failover"
 VOLUME = "4Gi"
-"""Each promotion leaves a segment of WAL until the log has gone on by as much as is kept, and a series is many."""
-_MAKING = threading.Semaphore(4)
-"""Of a peer's clusters at a time: of sixteen that began at once on two processors, one never had a leader."""
+"""Each promotion leaves an extra WAL segment until it ages out, and a series has many promotions."""
+_CREATION_SLOTS = threading.Semaphore(4)
+"""Limits concurrent creation of peer clusters. When sixteen started on two CPUs, one never elected a leader."""
 
 
 def cluster_name(given: str | None, *, demo_is_up: bool) -> str:
-    """Which local Kubernetes: the one that was named, the demo's when it is up, else one of the bench's own."""
+    """Choose the local Kubernetes: the given one, else the demo's if it is running, else the benchmarks' own."""
     return given or (DEMO if demo_is_up else OWN)
 
 
 def kubernetes(given: str | None) -> Ground:
-    """A working Kubernetes: one that is up, or a new one, which stays up for the next run.
+    """Reuse or start a Kubernetes cluster. It stays up for the next run.
 
-    What a run that was killed has left is healed: a stopped API server, a cut cable, a full volume.
+    Faults left by a killed run are removed, such as a stopped API server, a partition or a full volume.
     """
     revive(given or DEMO)
     demo = names.registered().get(DEMO)
     name = cluster_name(given, demo_is_up=demo is not None and lifecycle.healthy(demo))
     if name == DEMO and demo is not None and not given:
-        return grounds.find(DEMO)  # `up` would replace one that answers late: it is not ours to replace
+        return grounds.find(DEMO)  # `up` could replace the user's demo cluster if it responds slowly
     if not given:
         revive(name)
     ground = grounds.up(name)
     if name != DEMO:
-        say(f"Kubernetes `{name}` stays up for the next run; `make cluster-down NAME={name}` takes it away")
+        say(f"Kubernetes `{name}` stays up for the next run; `make cluster-down NAME={name}` deletes it")
     return ground
 
 
 def revision() -> str:
-    """The last commit that changed what is measured, with "+" when more is not committed; "" without git."""
+    """Return the last commit that changed the product, with "+" for uncommitted changes, or "" without Git."""
     if not succeeds("git", "-C", PROJECT, "rev-parse"):
         return ""
     what = ("--", "operator", "images")
@@ -71,13 +71,13 @@ def machine() -> str:
     lines = Path("/proc/cpuinfo").read_text().splitlines()
     models = [text.split(":", 1)[1].strip() for text in lines if text.startswith("model name")]
     memory = Path("/proc/meminfo").read_text().split()[1]
-    processor = models[0] if models else platform.machine()
-    return f"{len(models)} × {processor}, {int(memory) / 2**20:.0f} GiB, {platform.system()} {platform.release()}"
+    cpu = models[0] if models else platform.machine()
+    return f"{len(models)} × {cpu}, {int(memory) / 2**20:.0f} GiB, {platform.system()} {platform.release()}"
 
 
 @dataclass(slots=True)
 class Matriarch:
-    """A DatabaseCluster of three under the operator of the present sources. `archive`: its WAL goes to an S3 server."""
+    """A three-instance DatabaseCluster, built from this tree. `archive` enables WAL archiving to S3."""
 
     ground: Ground
     namespace: str
@@ -97,7 +97,7 @@ class Matriarch:
         return Cluster(self.kubectl, self.namespace, self.name)
 
     def prepare(self) -> None:
-        """Installs the operator and waits until every instance runs the present sources' image and is ready."""
+        """Install the operator, and wait until every instance is ready on the current image."""
         self._install()
         if self.cluster.get() is None:
             own_namespace(self.kubectl, self.namespace)
@@ -138,7 +138,7 @@ class Matriarch:
         return len(instances) == 3 and used == {self.images["postgres"]}
 
     def recover(self, *, healed: bool) -> None:
-        """A new cluster in place of one that did not become whole again."""
+        """Replace the cluster if it did not recover."""
         if not healed:
             self.renew()
 
@@ -156,7 +156,7 @@ class Matriarch:
             self.kubectl.run("delete", kind, "-n", self.namespace, "-l", chosen, "--ignore-not-found", timeout=120)
 
     def database(self) -> Database:
-        """As clients reach it: by the Secret's `uri`, or by its `pooler-uri`."""
+        """Return the clients' connection, from the Secret's `uri` or `pooler-uri`."""
         if not self.pooler:
             return self.cluster.database()
         what = f"`pooler-uri` in the Secret of {self.name}"
@@ -187,8 +187,8 @@ class Peer:
         return Patroni(Kubectl(self.ground.kubeconfig), self.namespace)
 
     def renew(self) -> None:
-        """A new cluster of three."""
-        with _MAKING:
+        """Recreate the three-instance cluster, with one retry."""
+        with _CREATION_SLOTS:
             try:
                 self._make()
             except DevError as e:
@@ -204,7 +204,7 @@ class Peer:
         self.cluster.remove()
 
     def recover(self, *, healed: bool) -> None:
-        """Leaves nothing of a run that the next one would meet."""
+        """Reset the cluster, so that one run does not affect the next."""
         if healed:
             self.cluster.forget_crashes()
         else:

@@ -1,4 +1,4 @@
-"""Runs the outside client as a process of its own and reads its log: load that flows, stops, and is counted."""
+"""Run the external write client in a subprocess, and evaluate its log."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ class Load:
 
     with Load(database, folder / "load.log") as load:
         load.flowing()
-        struck = time.monotonic_ns()
+        fault_at = time.monotonic_ns()
         ...
         load.stop()
     """
@@ -77,7 +77,7 @@ class Load:
             return parse(lines)
 
     def acknowledged(self) -> int:
-        """How many writes were so far; reads only what was logged since the last call: asking often is cheap."""
+        """Return the number of acknowledged writes. Only new log lines are read, so polling is cheap."""
         if self.log.exists():
             with self.log.open("rb") as lines:
                 lines.seek(self._read)
@@ -89,13 +89,13 @@ class Load:
         return self._acknowledged
 
     def flowing(self, *, more: int = 200, timeout: float = 60.0) -> int:
-        """Until so many further writes were acknowledged; returns that instant, in ns of CLOCK_MONOTONIC.
+        """Wait for `more` further acknowledged writes, and return the time in CLOCK_MONOTONIC nanoseconds.
 
-        Raises DevError with the last errors if they are not.
+        Raises DevError with the latest client errors on timeout.
         """
-        wanted = self.acknowledged() + more
+        target = self.acknowledged() + more
         deadline = time.monotonic() + timeout
-        while self.acknowledged() < wanted:
+        while self.acknowledged() < target:
             if self._process and self._process.poll() is not None:
                 raise DevError(f"the load ended by itself: {self._process.communicate()[1].strip()[-2000:]}")
             if time.monotonic() > deadline:
@@ -105,23 +105,23 @@ class Load:
         return time.monotonic_ns()
 
     def rest(self) -> None:
-        """The clients write nothing until `go_on`; their connections stay open."""
+        """Pause the clients until `go_on`. Their connections stay open."""
         assert self._process is not None
         self._process.send_signal(signal.SIGUSR1)
 
     def go_on(self) -> None:
-        """After `rest`."""
+        """Resume the clients after `rest`."""
         assert self._process is not None
         self._process.send_signal(signal.SIGUSR2)
 
     def stop(self) -> None:
-        """Ends the clients; writes under way are finished first."""
+        """Stop the clients after their in-flight writes."""
         assert self._process is not None
         self._stopped = time.monotonic_ns()
         self._process.terminate()
-        _, said = self._process.communicate(timeout=30)
+        _, stderr = self._process.communicate(timeout=30)
         if self._process.returncode:
-            raise DevError(f"the load ended with {self._process.returncode}: {said.strip()[-2000:]}")
+            raise DevError(f"the load ended with {self._process.returncode}: {stderr.strip()[-2000:]}")
 
     def present(self, *, timeout: float = 120.0) -> set[int]:
         """The ids of this run that the database has now."""
@@ -133,18 +133,20 @@ class Load:
         return self.database.run(fetch, timeout=timeout)
 
     def figures(self, fault: int, *, rested: bool = False) -> Figures:
-        """What the run showed, read from the database as it is now; `fault` is in ns of CLOCK_MONOTONIC. `rested`:
-        the clients wrote nothing for a while before it, and went on at it.
+        """Compute the run's metrics, and check the database for lost writes.
+
+        `fault` is the injection time in CLOCK_MONOTONIC nanoseconds. `rested` means that the clients were paused until
+        then.
 
         Raises DevError when the database cannot be read.
         """
         try:
             present = self.present()
         except (OSError, TimeoutError, *CLIENT_ERRORS) as e:
-            raise DevError(f"the database cannot be read, so nobody knows what is lost: {e}") from e
+            raise DevError(f"the database cannot be read, so lost writes cannot be counted: {e}") from e
         return figures(self.attempts(), present, fault=fault, until=self._stopped, rested=rested)
 
     def times(self, fault: int, *, rested: bool = False) -> Figures:
-        """What the run showed of times; of what is lost it says nothing."""
+        """Compute the run's timing metrics without checking for lost writes."""
         attempts = self.attempts()
         return figures(attempts, {a.id for a in attempts}, fault=fault, until=self._stopped, rested=rested)

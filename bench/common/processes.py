@@ -1,6 +1,6 @@
-"""The processes of a pod as this machine sees them, and which of them is which.
+"""Find and identify a Pod's processes from the host.
 
-A local Kubernetes runs on this machine, so a fault can strike from outside: nothing inside the pod helps or delays.
+The local Kubernetes runs on this machine, so faults can be injected without relying on anything inside the Pod.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ def pod_processes(uid: str, proc: Path = Path("/proc")) -> list[Process]:
     for folder in proc.iterdir():
         if not folder.name.isdigit():
             continue
-        with contextlib.suppress(OSError):  # it ended while we looked
+        with contextlib.suppress(OSError):  # the process has just exited
             if any(mark in (folder / "cgroup").read_text() for mark in marks):
                 fields = dict(
                     line.split(":", 1) for line in (folder / "status").read_text().splitlines() if ":" in line
@@ -46,13 +46,13 @@ def servers(processes: list[Process]) -> list[Process]:
 
 
 def postmaster(processes: list[Process]) -> int | None:
-    """The one `postgres` whose parent is no `postgres`; None when there is none."""
+    """Return the PID of the `postgres` process whose parent is not `postgres`, or None."""
     pids = {p.pid for p in servers(processes)}
     return next((p.pid for p in processes if p.pid in pids and p.parent not in pids), None)
 
 
 def backend(processes: list[Process], user: str) -> int | None:
-    """A session of this user that came over the network, as its title says; None when there is none."""
+    """Return the PID of one of the user's TCP sessions, identified by its process title, or None."""
     title = re.compile(rf"\b{re.escape(user)} \S+ [0-9a-f.:]+\(\d+\)")
     return next((p.pid for p in servers(processes) if title.search(p.command)), None)
 
@@ -63,5 +63,5 @@ def first_process(processes: list[Process]) -> int | None:
 
 
 def agent(processes: list[Process], mark: str) -> int | None:
-    """The process beside the database that decides: its command line has `mark`, and it is not PID 1 itself."""
+    """Return the PID of the HA agent: a process other than PID 1 with `mark` in its command line."""
     return next((p.pid for p in processes if mark in p.command and p.inner != 1 and p.name != "postgres"), None)

@@ -1,4 +1,4 @@
-"""A program run once, with what it took: time, processor and memory, of itself and all that it started."""
+"""Measure the wall time, CPU time and peak memory of a program and its children."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ GB = 1_000_000_000
 
 @dataclass(frozen=True, slots=True)
 class Run:
-    """`stored` is what lies in the store after it, in bytes; 0 where nothing is."""
+    """One measurement. `stored` is the number of bytes that the run left in the store."""
 
     name: str
     seconds: float
@@ -24,7 +24,7 @@ class Run:
     stored: int = 0
 
     def row(self, size: int) -> str:
-        """A line of Markdown, when `size` bytes went through it."""
+        """Format a Markdown row for a run that processed `size` bytes."""
         return (
             f"| {self.name} | {self.seconds:.1f} | {size / 1e6 / self.seconds:.0f} | {self.cpu * GB / size:.1f} | "
             f"{self.stored / 1e6:.0f} | {self.peak >> 20} |"
@@ -34,8 +34,7 @@ class Run:
 HEAD = "| run | s | MB/s | CPU s per GB | MB stored | MiB peak |\n|---|---|---|---|---|---|"
 
 
-# A program's peak begins with that of whoever started it (Linux counts what exec replaces), so that a small process
-# starts it and not this one.
+# On Linux a child inherits its parent's peak RSS across exec, so a small intermediate process starts the program.
 _STARTER = """
 import json, os, subprocess, sys, time
 began = time.monotonic()
@@ -47,22 +46,22 @@ print(json.dumps([os.waitstatus_to_exitcode(status), took, usage.ru_utime + usag
 
 
 def timed(name: str, words: Sequence[str], env: Mapping[str, str] | None = None) -> Run:
-    """Raises SystemExit when the program fails; what it said is on stderr."""
-    os.sync()  # what the run before left unwritten is not this one's to wait for
+    """Run and measure a program, passing its stderr through. Raises SystemExit if it fails."""
+    os.sync()  # do not charge this run for the previous run's dirty pages
     done = subprocess.run(
         [sys.executable, "-I", "-S", "-c", _STARTER, *words],
         env={**os.environ, **(env or {})}, stdout=subprocess.PIPE, check=True,
     )  # fmt: skip
     code, seconds, cpu, peak = json.loads(done.stdout)
     if code:
-        sys.exit(f"{name} failed with {code}; what it said is above")
+        sys.exit(f"{name} failed with {code}; see its output above")
     run = Run(name, seconds, cpu, peak << 10)
     print(f"{name}: {run.seconds:.1f} s, {run.cpu:.1f} CPU s, {run.peak >> 20} MiB", file=sys.stderr, flush=True)
     return run
 
 
 def middle(runs: Sequence[Run]) -> Run:
-    """One run for several of the same name: the median of time and processor, the most of memory."""
+    """Combine repeated runs into their median times and their highest peak memory."""
     return Run(
         runs[0].name,
         median(r.seconds for r in runs),

@@ -1,6 +1,6 @@
-"""What the log of the outside client says: the longest gap between acknowledged writes, and which of them are missing.
+"""Find the longest gap between acknowledged writes, and the lost writes, in the external client's log.
 
-Pure: lines in, figures out.
+Pure: the caller reads the log and the database.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ class Attempt:
 
 
 def parse(lines: Iterable[str]) -> list[Attempt]:
-    """The whole lines of a log; a last line without its end (the writer is at it, or was killed) is left out."""
+    """Parse a log, skipping an incomplete last line from a running or killed writer."""
     attempts = []
     for line in lines:
         if line.endswith("\n"):
@@ -48,11 +48,10 @@ class Gap:
 
 
 def longest_gap(acknowledged: Sequence[int], *, after: int, until: int) -> Gap:
-    """The longest gap between consecutive acknowledgements of which at least the end lies after `after`.
+    """Return the longest gap between consecutive acknowledgements that ends later than `after`.
 
-    `acknowledged` are times in any order; `until` is the end of the run: a run whose writes never came back has a gap
-    up to there, with an open end. Raises ValueError when nothing was acknowledged before `after`: there is no gap to
-    speak of where writes never flowed.
+    `acknowledged` holds times in any order. If writes never resumed, the gap is open-ended and lasts to `until`, the
+    end of the run. Raises ValueError if nothing was acknowledged before `after`.
     """
     times = sorted(acknowledged)
     if not times or times[0] > after:
@@ -84,22 +83,22 @@ class Figures:
 def figures(
     attempts: Sequence[Attempt], present: Collection[int], *, fault: int, until: int, rested: bool = False
 ) -> Figures:
-    """What one run showed; `fault` and `until` are instants of CLOCK_MONOTONIC in ns, `present` the ids found after.
+    """Compute a run's metrics. Times are CLOCK_MONOTONIC nanoseconds, and `present` has the IDs in the database.
 
-    `rested`: the clients wrote nothing for a while and began again at the fault, so no gap begins before it.
+    `rested` means that the clients were paused until the fault, so no gap starts before it.
     """
     acknowledged = [a for a in attempts if a.outcome == "ok"]
     by_client: dict[int, list[int]] = {}
     for attempt in acknowledged:
         by_client.setdefault(attempt.client, []).append(max(attempt.ended, fault) if rested else attempt.ended)
-    calm = sorted(a.ended for a in acknowledged if a.ended <= fault)
+    before_fault = sorted(a.ended for a in acknowledged if a.ended <= fault)
     return Figures(
         gap=longest_gap([at for times in by_client.values() for at in times], after=fault, until=until),
         slowest_client=max(
             (longest_gap(t, after=fault, until=until).seconds for t in by_client.values() if min(t) <= fault),
             default=0.0,
         ),
-        gap_before=max((b - a for a, b in itertools.pairwise(calm)), default=0) / SECOND,
+        gap_before=max((b - a for a, b in itertools.pairwise(before_fault)), default=0) / SECOND,
         acknowledged=len(acknowledged),
         failed=sum(a.outcome == "failed" for a in attempts),
         unknown=sum(a.outcome == "unknown" for a in attempts),

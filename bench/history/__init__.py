@@ -1,4 +1,5 @@
-"""History tests: clients write while faults strike, and what they saw is checked against what a database may show.
+"""History tests: record client operations under injected faults, and check them for consistency anomalies.
 
-`ops` is the history, `checks` judge it (pure), `clients` make it, `faults` and `pieces` strike, `__main__` runs it all.
+`ops` defines the history, `clients` records it and `checks` verifies it (pure). `faults` and `piece` inject the faults,
+and `__main__` drives a run. A piece is one history with a few rounds of faults.
 """

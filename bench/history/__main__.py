@@ -1,13 +1,13 @@
-"""Histories under faults: clients write and read while things break, and what they saw is checked.
+"""Run clients under injected faults, and check the recorded histories.
 
-    python -m bench.history --seed 7 --hours 4        random faults, alone and in pairs; goes on where it was
+    python -m bench.history --seed 7 --hours 4        random faults, alone and in pairs; resumes an earlier run
     python -m bench.history --fault node-cut          each named fault alone, once (may be given several times)
-    python -m bench.history --mutant no-cut           a bug built into the agents must make it find lost writes
-    python -m bench.history --report                  the table of all that was run so far
+    python -m bench.history --mutant no-cut           patch a bug into the agents, and expect lost writes
+    python -m bench.history --report                  print the results so far
 
-The seed is printed; with the same one a run strikes the same. Results are lines in the state file; a run that was
-interrupted heals what it left behind and goes on with the next piece. Of a piece that went wrong everything is kept.
-Needs the local Kubernetes (kubebox), which it makes if there is none; uses a DatabaseCluster of its own.
+The same seed gives the same fault schedule. Each piece (a history with a few rounds of faults) appends its result to
+the state file. After an interruption, the next run removes leftover faults and continues with the next piece. All
+evidence of a failed piece is kept. The run uses its own DatabaseCluster on kubebox, and starts kubebox if necessary.
 """
 
 from __future__ import annotations
@@ -44,11 +44,13 @@ def _parser() -> argparse.ArgumentParser:
             f"  {f.name:<20} {f.about}{'' if f.by_default else ' (only with --with)'}" for f in FAULTS.values()
         ),
     )
-    parser.add_argument("--seed", type=int, help="of the schedule; drawn and printed if absent")
-    parser.add_argument("--hours", type=float, default=0.0, help="of pieces in all, over every run with this seed")
-    parser.add_argument("--pieces", type=positive, help="in all, instead of --hours; 1 if neither is given")
-    parser.add_argument("--minutes", type=float, help="of this run; no piece begins that would not fit")
-    parser.add_argument("--rounds", type=positive, default=3, help="of faults in a piece")
+    parser.add_argument("--seed", type=int, help="seed of the fault schedule (default: random, and printed)")
+    parser.add_argument("--hours", type=float, default=0.0, help="total duration of all runs with this seed")
+    parser.add_argument(
+        "--pieces", type=positive, help="total number of pieces, instead of --hours; 1 if neither is given"
+    )
+    parser.add_argument("--minutes", type=float, help="time limit of this run; a piece starts only if it fits")
+    parser.add_argument("--rounds", type=positive, default=3, help="rounds of faults per piece")
     parser.add_argument(
         "--pairs", type=float, default=0.5, help="how many of the rounds are two faults at once, 0 to 1"
     )
@@ -73,7 +75,7 @@ def _parser() -> argparse.ArgumentParser:
 
 
 class Run:
-    """The pieces of one seed, and the file in which they are remembered."""
+    """The pieces of one seed, and their state file."""
 
     def __init__(self, args: argparse.Namespace, seed: int) -> None:
         self.args = args
@@ -82,7 +84,7 @@ class Run:
         self.results = read(self.file)
 
     def piece(self, ground: Ground, rounds: Sequence[schedule.Round]) -> PieceResult:
-        """The next piece; its result is on the disk before this returns."""
+        """Run the next piece, and save its result before returning."""
         index = len(self.results)
         say(f"piece {self.seed}/{index}: {'; '.join(r.name for r in rounds)}")
         folder = self.args.state / f"piece-{self.seed}-{index}"
@@ -125,7 +127,7 @@ def _random(run: Run, ground: Ground, deadline: float | None) -> None:
     if not run.all_done() and len(run.results) == before:
         raise DevError("no piece fits into the time that was left after the set-up: give it more --minutes")
     if not run.all_done():
-        say("the time of this run is over; the same seed goes on")
+        say("time limit reached; run with the same seed to continue")
 
 
 def _named(run: Run, ground: Ground, deadline: float | None) -> None:
@@ -147,7 +149,7 @@ def _report(folder: Path) -> int:
 
 
 def main(arguments: Sequence[str] | None = None) -> int:
-    """Entry point. 0: nothing was wrong; for a mutant: it was found. 2: something ended it early."""
+    """Return 0 if all checks passed or the mutant was detected, and 2 if the run was aborted."""
     args = _parser().parse_args(arguments)
     if args.report:
         return _report(args.state)

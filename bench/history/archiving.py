@@ -1,7 +1,7 @@
-"""The WAL archive of the cluster that is struck: a real S3 server that may hang, and an archive that must have no hole.
+"""Check that the WAL archive has no gaps after faults. The store is a real S3 server, which a fault may freeze.
 
-A failover is where archives get holes: the primary that had not stored its last segments is gone, and the next one goes
-on with another timeline. So after each piece a backup from before the first fault must lead to the last write.
+Failovers can leave gaps: the old primary may not have archived its last segments, and the new one continues on another
+timeline. So after each piece, recovery from a backup taken before the first fault must reach the last write.
 """
 
 from __future__ import annotations
@@ -21,8 +21,8 @@ from dev.host import PROJECT, DevError
 BUCKET = "histories"
 STORE = "archive"
 SECRET = "history-store"
-PATIENCE = 180.0
-"""Seconds until the last write is in the store; an archiver that found the store away tries again within a minute."""
+ARCHIVE_TIMEOUT = 180.0
+"""Seconds to wait for the last write to be archived. After a store outage the archiver retries within a minute."""
 SEGMENT = 16 << 20
 
 
@@ -32,20 +32,20 @@ def settings(nodes: Nodes) -> Object:
 
 
 def archives(cluster: Cluster) -> bool:
-    """Whether this cluster is to archive its WAL."""
+    """Return whether the cluster has WAL archiving enabled."""
     return bool(((cluster.get() or {}).get("spec", {}).get("backup") or {}).get("walArchive"))
 
 
 @dataclass(slots=True)
 class Archive:
-    """`base`: the Backup that recoveries begin with; one for each life of the cluster."""
+    """A cluster's WAL archive. Recovery starts from the Backup `base`, which is taken once per cluster UID."""
 
     cluster: Cluster
     nodes: Nodes
     base: Object = field(default_factory=dict)
 
     def provide(self) -> None:
-        """The bucket, and the Secret with its keys."""
+        """Create the bucket and the Secret with its credentials."""
         server = self.nodes.s3()
         server.make_bucket(BUCKET)
         keys = {"ACCESS_KEY_ID": server.access_key, "SECRET_ACCESS_KEY": server.secret_key}
@@ -53,30 +53,30 @@ class Archive:
         self.cluster.kubectl.apply(secret, namespace=self.cluster.namespace)
 
     def begin(self) -> None:
-        """A physical Backup, unless this cluster has one."""
+        """Take a physical Backup, unless this cluster already has one."""
         uid = (self.cluster.get() or {})["metadata"]["uid"]
         name = f"base-{uid[:8]}"
         found = self.cluster.kubectl.get("backup", name, self.cluster.namespace)
         if not holds(found, "Complete"):
-            wanted = resource("Backup", name, {"cluster": self.cluster.name, "method": "physical"})
-            found = one_shot(self.cluster.kubectl, wanted, self.cluster.namespace, timeout=600)
+            backup = resource("Backup", name, {"cluster": self.cluster.name, "method": "physical"})
+            found = one_shot(self.cluster.kubectl, backup, self.cluster.namespace, timeout=600)
         assert found is not None
         self.base = found
 
     def hole(self) -> str:
-        """Why a recovery from `base` does not reach what is written now; "" when it does. Waits for the archivers."""
+        """Wait until recovery from `base` reaches the current LSN. Return "", or the problem after a timeout."""
         database = self.cluster.database()
         written = str(database.value("SELECT pg_current_wal_insert_lsn()::text"))
-        # Another segment's worth, so that the one with the last write is full and goes at once.
+        # Fill the segment that contains the last write, so that it is archived immediately.
         database.execute(f"SELECT pg_logical_emit_message(false, 'fill', repeat('x', {SEGMENT}))")
-        until = time.monotonic() + PATIENCE
-        why = "nobody looked"
+        until = time.monotonic() + ARCHIVE_TIMEOUT
+        problem = "the archive was not checked"
         while time.monotonic() < until:
-            why = _lacks(self._reaches(), self.base["status"]["id"], written)
-            if not why:
+            problem = _lacks(self._reaches(), self.base["status"]["id"], written)
+            if not problem:
                 return ""
             time.sleep(2.0)
-        return why
+        return problem
 
     def _reaches(self) -> list[Object]:
         server = self.nodes.s3()
@@ -95,12 +95,15 @@ class Archive:
         try:
             found: list[Object] = json.loads(done.stdout)["reaches"]
         except (ValueError, KeyError) as e:
-            raise DevError(f"matriarch verify --recovery said no reaches: {done.stderr[-500:]}") from e
+            raise DevError(f"matriarch verify --recovery printed no `reaches`: {done.stderr[-500:]}") from e
         return found
 
 
 def _lacks(reaches: list[Object], backup: str, written: str) -> str:
-    """`reaches`: as `matriarch verify --recovery` tells them. Timelines only grow, so the newest one has the write."""
+    """Describe the WAL that is missing up to `written`, or return "".
+
+    `reaches` comes from `matriarch verify --recovery`. Timeline IDs only increase, so the highest has the write.
+    """
     own = [r for r in reaches if r["backup"] == backup]
     if not own:
         return f"the store has no backup {backup}"

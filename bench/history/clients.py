@@ -39,7 +39,7 @@ LONG_READERS = 2
 
 
 async def prepare(uri: str, host: str | None, seconds: float = 30.0) -> None:
-    """Makes the tables anew; tries again until `seconds` have passed, then raises the last error."""
+    """Recreate the tables. Retry for `seconds`, then raise the last error."""
     loop = asyncio.get_running_loop()
     deadline = loop.time() + seconds
     while True:
@@ -58,7 +58,7 @@ async def prepare(uri: str, host: str | None, seconds: float = 30.0) -> None:
 
 
 async def run(uri: str, host: str | None, replicas: str | None, log: Log, seed: int) -> None:
-    """Runs every client until SIGTERM or SIGINT; readers of replicas only where there are some."""
+    """Run all clients until SIGTERM or SIGINT. Replica readers run only if `replicas` is given."""
     stop = asyncio.Event()
     for sign in (signal.SIGTERM, signal.SIGINT):
         asyncio.get_running_loop().add_signal_handler(sign, stop.set)

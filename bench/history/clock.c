@@ -1,6 +1,6 @@
-/* Moves CLOCK_REALTIME for the processes that load this, by the seconds in a file that all of them have mapped: what is
- * written there strikes them while they run. Every other clock is the kernel's. What the C library itself reads is not
- * moved, such as the end of a wait that was given as a time of day; neither the agents nor PostgreSQL wait so. */
+/* Offsets CLOCK_REALTIME in the processes that preload this library. The offset, in seconds, is in a shared mapped
+ * file, so a change affects running processes. Other clocks are unchanged, and so are the C library's internal reads,
+ * such as for a wait with a wall-clock deadline. Neither the agents nor PostgreSQL use such waits. */
 #define _GNU_SOURCE
 #include <fcntl.h>
 #include <stdint.h>
@@ -35,7 +35,7 @@ int clock_gettime(clockid_t clock, struct timespec *now)
 int gettimeofday(struct timeval *restrict now, void *restrict zone)
 {
     struct timespec found;
-    (void)zone; /* nobody has asked for it since 4.3BSD */
+    (void)zone; /* obsolete since 4.3BSD */
     if (clock_gettime(CLOCK_REALTIME, &found))
         return -1;
     now->tv_sec = found.tv_sec;

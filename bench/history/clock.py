@@ -1,8 +1,8 @@
-"""A clock that jumps for one instance alone: its processes load a library that moves CLOCK_REALTIME for them.
+"""Step the clock of a single instance, with a preloaded library that offsets CLOCK_REALTIME.
 
-The image knows nothing of it. The library is put from outside into the file system of the running container, and goes
-with that. Who runs already has not loaded it: so `load` comes first, and a jump then strikes living processes. PID 1
-stays without, for its end is that of the container; it reads no clock that can be set.
+The library is not part of the image. It is written into the running container's file system and disappears with the
+container. Only processes started after `load` have it, and `move` then affects them while they run. PID 1 never loads
+it, because restarting PID 1 would end the container; it reads no settable clock.
 """
 
 from __future__ import annotations
@@ -22,9 +22,9 @@ PRELOAD = "etc/ld.so.preload"
 
 
 def root(state: Path, processes: Sequence[Process]) -> Path:
-    """The file system of the container of these, as its node's containerd has it: writable.
+    """Return containerd's writable root file system for the container of these processes.
 
-    `state`: the folder of what the nodes keep while they run.
+    `state` is the nodes' runtime directory.
     """
     for process in processes:
         with contextlib.suppress(OSError):
@@ -34,42 +34,42 @@ def root(state: Path, processes: Sequence[Process]) -> Path:
     raise DevError("the container does not run now")
 
 
-def load(there: Path, seen: Path = Path("/")) -> None:
-    """Whatever starts in this container from now on has a clock that can be moved. `seen`: `there` as it sees it."""
-    _write(there, 0, new=True)
-    library = there / LIBRARY
+def load(rootfs: Path, seen: Path = Path("/")) -> None:
+    """Preload the library into new processes of the container. `seen` is the path of `rootfs` inside it."""
+    _write(rootfs, 0, new=True)
+    library = rootfs / LIBRARY
     options = ("-std=gnu11", "-O2", "-Wall", "-Wextra", "-Werror", "-shared", "-fPIC", f'-DAHEAD="{seen / AHEAD}"')
     run("cc", *options, "-o", library, SOURCE)
-    for path in (library, there / AHEAD):
-        path.chmod(0o755)  # for the user that the container runs as, whatever the mask is here
-    (there / PRELOAD).write_text(f"{seen / LIBRARY}\n")
-    (there / PRELOAD).chmod(0o644)
+    for path in (library, rootfs / AHEAD):
+        path.chmod(0o755)  # readable by the container's user, whatever our umask is
+    (rootfs / PRELOAD).write_text(f"{seen / LIBRARY}\n")
+    (rootfs / PRELOAD).chmod(0o644)
 
 
 def loaded(processes: Sequence[Process]) -> bool:
-    """Whether each of these has the library, and there are any."""
+    """Return whether there is at least one process and all have loaded the library."""
     try:
         return bool(processes) and all(LIBRARY in Path(f"/proc/{p.pid}/maps").read_text() for p in processes)
-    except OSError:  # it ended while we looked
+    except OSError:  # the process has just exited
         return False
 
 
-def move(there: Path, seconds: int) -> None:
-    """The clock of all that have loaded the library is now so much ahead of the machine's; 0 sets it right.
+def move(rootfs: Path, seconds: int) -> None:
+    """Set the container's clock `seconds` ahead of the host's. An offset of 0 resets it.
 
     Nothing happens where the container is gone.
     """
     with contextlib.suppress(FileNotFoundError):
-        _write(there, seconds)
+        _write(rootfs, seconds)
 
 
 def right(state: Path) -> None:
-    """Every clock that an interrupted run has left wrong."""
+    """Reset all clock offsets that an interrupted run left behind."""
     for path in state.glob(f"*/containerd/*/k8s.io/*/rootfs/{AHEAD}"):
         move(path.parent.parent, 0)
 
 
-def _write(there: Path, seconds: int, *, new: bool = False) -> None:
-    """In place and in one go: processes have the file mapped."""
-    with (there / AHEAD).open("wb" if new else "r+b", buffering=0) as file:
+def _write(rootfs: Path, seconds: int, *, new: bool = False) -> None:
+    """Write the offset in place with a single write, because processes have the file mapped."""
+    with (rootfs / AHEAD).open("wb" if new else "r+b", buffering=0) as file:
         file.write(struct.pack("=q", seconds))

@@ -1,6 +1,6 @@
-"""Kills the agent that runs an election in the middle of it: after the promises, or right after it took the Lease.
+"""Kill the agent that coordinates an election, either after the promises or right after it takes the Lease.
 
-Which one that is, and how far it is, stands in the agents' logs of transitions, as the kubelet has them.
+The transitions in the agents' container logs identify the coordinator and its progress.
 """
 
 from __future__ import annotations
@@ -19,17 +19,17 @@ from model.replay import entry_of
 
 TIME = len('{"time": "2026-12-01T12:00:00.000')
 STEPS = ("promise", "take")
-"""A candidate promises last, so that half an election costs a living holder nothing (L2). Then it swaps the Lease."""
+"""A candidate promises last, so an aborted election does not disturb a live primary (L2). Then it takes the Lease."""
 
 
 class Hunt:
-    """Begins at once; `end` gives up. `agents`: those of the replicas, by instance."""
+    """Watches for a coordinator to kill, from construction until `end`. `agents` are the replicas' agent processes."""
 
     def __init__(self, logs: Path, agents: Sequence[tuple[Place, list[Process]]], step: str) -> None:
         self._tails = {place.instance: _Tail(logs, place) for place, _ in agents}
         self._agents = {place.instance: found for place, found in agents}
         self._step = step
-        self._gave: dict[int, set[str]] = defaultdict(set)
+        self._promised_by: dict[int, set[str]] = defaultdict(set)
         self._stop = threading.Event()
         self._thread = threading.Thread(target=self._run, daemon=True)
         self._thread.start()
@@ -40,25 +40,27 @@ class Hunt:
 
     def _run(self) -> None:
         while not self._stop.wait(0.002):
-            news = [(time, instance, line) for instance, tail in self._tails.items() for time, line in tail.new()]
-            for _, instance, line in sorted(news, key=lambda entry: entry[0]):
-                if self._leads(instance, line):
+            transitions = [
+                (time, instance, line) for instance, tail in self._tails.items() for time, line in tail.new()
+            ]
+            for _, instance, line in sorted(transitions, key=lambda entry: entry[0]):
+                if self._is_coordinator(instance, line):
                     send(self._agents[instance], signal.SIGKILL)
                     say(f"{instance} led the election of epoch {line.promised}, and was killed at its {self._step}")
                     return
         say("no election came so far that its coordinator could be killed")
 
-    def _leads(self, instance: str, line: LoggedTransition) -> bool:
+    def _is_coordinator(self, instance: str, line: LoggedTransition) -> bool:
         if line.event != self._step:
             return False
         if self._step == "take":
             return line.holder == line.member
-        self._gave[line.promised].add(instance)
-        return len(self._gave[line.promised]) > 1
+        self._promised_by[line.promised].add(instance)
+        return len(self._promised_by[line.promised]) > 1
 
 
 class _Tail:
-    """What an instance's container logs from now on, with the agent's own time: who promised last is the candidate."""
+    """Follows a container's log. It yields the agent's own timestamps, because the last to promise is the candidate."""
 
     def __init__(self, logs: Path, place: Place) -> None:
         self._files = {path: path.stat().st_size for path in logs.glob(f"*/podlogs/*_{place.uid}/*/*.log")}

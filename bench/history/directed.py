@@ -1,7 +1,7 @@
-"""Schedules that provoke one certain loss, to show that the harness is not blind.
+"""Fault schedules that each provoke a specific data loss, to prove that the harness detects it.
 
-Each is run twice: with a bug built into the agents (`mutants.py`), or in asynchronous mode, where acknowledged
-writes must be found missing; and without, where the same blows must cost nothing.
+Each runs twice. With a bug patched into the agents (`mutants.py`), or in asynchronous mode, the checks must find lost
+writes. In the control run the same faults must lose nothing.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ TAIL = 60  # MiB of WAL that no replica has
 
 @dataclass(frozen=True, slots=True)
 class Stage:
-    """What a schedule works with."""
+    """The cluster and the client load that a schedule acts on."""
 
     ground: Ground
     load: Load
@@ -47,7 +47,7 @@ class Stage:
         return on.holder(self.ground.cluster.lease_state())
 
     def successor(self, of: str, *, timeout: float = 60.0) -> Place:
-        """Who leads after `of`, once clients write there."""
+        """Wait until the Lease names an instance other than `of`, and return that instance."""
         wait(f"another holder than {of}", lambda: self.holder() != of or None, timeout=timeout, poll=0.2)
         return self.look_at(self.holder())
 
@@ -56,9 +56,9 @@ class Stage:
 
 
 def no_cut(stage: Stage) -> None:
-    """The primary's guards are stopped and PostgreSQL is not: whatever protects writes then is what voters promised.
+    """Freeze the primary's fencing processes but not PostgreSQL, so that only the voters' promises protect writes.
 
-    They hear nothing, promise, and elect. Clients of the old primary go on as long as any voter still streams from it.
+    The voters miss heartbeats and hold an election. The old primary commits as long as any voter streams from it.
     """
     old = stage.look().named("primary")[0]
     found = old.processes()
@@ -67,11 +67,11 @@ def no_cut(stage: Stage) -> None:
         stage.successor(old.instance)
         time.sleep(3)
     finally:
-        on.send(SUPERVISOR(found), signal.SIGKILL)  # and with PID 1 goes everything
+        on.send(SUPERVISOR(found), signal.SIGKILL)  # killing PID 1 ends the whole container
 
 
 def lsn_only(stage: Stage) -> None:
-    """A deposed primary comes back with more WAL than anybody, all of it on the timeline that was left.
+    """Bring back a deposed primary that has the highest LSN, but on an abandoned timeline.
 
     The new primary's agent is stopped, so that the old one is not rewound; then the new primary's node dies, and an
     election must not take the longer WAL for the newer.
@@ -87,7 +87,7 @@ def lsn_only(stage: Stage) -> None:
         on.send(AGENT(second.processes()), signal.SIGSTOP)
     finally:
         stage.ground.nodes.heal(first.node)
-    time.sleep(8)  # the first one is up again as a standby of nobody, and may vote
+    time.sleep(8)  # the old primary is back as a standby without an upstream, and may vote
     stage.load.flowing(more=100)
     stage.ground.nodes.kill_node(second.node)
     try:
@@ -105,12 +105,12 @@ async def _write_tail(connection: Any) -> None:
 
 
 def unreplicated(stage: Stage) -> None:
-    """After a failover the new primary's streams stop, and then it dies: what it acknowledged in between is gone."""
+    """After a failover, stop the new primary's replication and kill it. Writes acknowledged in between are lost."""
     first = stage.look().named("primary")[0]
     on.send(on.postmaster(first.processes()), signal.SIGKILL)
     second = stage.successor(first.instance)
     stage.load.flowing(more=200)
-    time.sleep(4)  # the first one follows again
+    time.sleep(4)  # the old primary rejoins as a replica
     found = second.processes()
     on.send(on.titled("walsender")(found), signal.SIGSTOP)
     time.sleep(1.5)
@@ -119,9 +119,9 @@ def unreplicated(stage: Stage) -> None:
 
 
 def asynchronous(stage: Stage) -> None:
-    """The primary's streams stop, it goes on acknowledging, and its node is cut off for longer than a lease.
+    """Stop replication while the primary keeps committing, then partition its node until the Lease expires.
 
-    Killed alone it would be started again where it is, and lose nothing.
+    If it were only killed, it would restart in place and lose nothing.
     """
     first = stage.look().named("primary")[0]
     on.send(on.titled("walsender")(first.processes()), signal.SIGSTOP)
@@ -137,15 +137,15 @@ BY_MUTANT: Mapping[str, Callable[[Stage], None]] = {
     "no-cut": no_cut,
     "lsn-only": lsn_only,
     "empty-names": unreplicated,
-    "async": asynchronous,  # no mutant: the mode whose loss is its price
+    "async": asynchronous,  # not a mutant: this mode can lose writes by design
 }
 
 
 def attempt(ground: Ground, name: str, folder: Path) -> tuple[Verdict, Replayed]:
-    """One run of a schedule on a cluster that is whole; it is whole again afterwards. What was seen stays in `folder`.
+    """Run a schedule once on a healthy cluster and wait for recovery. Save the evidence in `folder`.
 
-    Reads are not judged: a primary whose guards are stopped may answer late, and that is outside of what is promised.
-    Whether the agents kept to the protocol is for the caller to judge: with a bug built in they may not.
+    Stale reads are allowed, because the guarantee does not cover a primary whose fencing processes are frozen. The
+    caller evaluates the protocol replay, which a mutant may fail.
     """
     folder.mkdir(parents=True, exist_ok=True)
     with PodLogs(ground.nodes.cluster.folder, ground.cluster.namespace, folder / "podlogs") as logs:
@@ -158,16 +158,18 @@ def attempt(ground: Ground, name: str, folder: Path) -> tuple[Verdict, Replayed]
             load.flowing(more=100, timeout=90)
             ops = load.stop()
         verdict = check(ops, final(ground.cluster.database()), stale_allowed=[(began, boottime())])
-        law = logs.replayed()
+        replay = logs.replayed()
     text = [f"{v.workload}/{v.rule}: {v.text} {list(v.ops)}" for v in verdict.violations]
-    (folder / "result.json").write_text(json.dumps({"lost": verdict.lost, "violations": text, **asdict(law)}, indent=1))
-    return verdict, law
+    (folder / "result.json").write_text(
+        json.dumps({"lost": verdict.lost, "violations": text, **asdict(replay)}, indent=1)
+    )
+    return verdict, replay
 
 
 def finds(ground: Ground, mutant: str, folder: Path) -> int:
-    """How many lost operations were found with the bug built in, in up to ATTEMPTS runs; 0 means blind.
+    """Return the number of lost operations detected with the mutant in up to ATTEMPTS runs, or 0 if undetected.
 
-    Raises DevError when the cluster refuses the mode, or is not whole again.
+    Raises DevError if the cluster rejects the mode or does not recover.
     """
     if mutant == "async":
         ground.spec = {"replication": {"sync": {"mode": "async"}}}
@@ -186,23 +188,23 @@ def finds(ground: Ground, mutant: str, folder: Path) -> int:
 
 def _lost(ground: Ground, name: str, folder: Path) -> int:
     for number in range(ATTEMPTS):
-        verdict, law = attempt(ground, name, folder / str(number))
+        verdict, replay = attempt(ground, name, folder / str(number))
         say(f"{name}: {verdict.lost} acknowledged operations lost")
-        say(f"{name}: {_told(law)}; a mutant is not judged by that")
+        say(f"{name}: {_replay_summary(replay)}; a mutant is not judged by that")
         if verdict.lost:
             return verdict.lost
     return 0
 
 
-def _told(law: Replayed) -> str:
-    """What the replay of the agents' transitions found, in a line."""
-    broken = f"no rule allows {'; '.join(law.broken)}" if law.broken else "each is allowed"
-    missing = f"; not to be judged: {'; '.join(law.missing)}" if law.missing else ""
-    return f"{law.transitions} transitions, {broken}{missing}"
+def _replay_summary(replay: Replayed) -> str:
+    """Summarize the replay of the agents' transitions in one line."""
+    broken = f"no rule allows {'; '.join(replay.broken)}" if replay.broken else "each is allowed"
+    missing = f"; not to be judged: {'; '.join(replay.missing)}" if replay.missing else ""
+    return f"{replay.transitions} transitions, {broken}{missing}"
 
 
 def main(ground: Ground, mutant: str | None, control: str | None, state: Path) -> int:
-    """For the command line: 0 when a mutant was found, or its schedule cost nothing without it."""
+    """Return exit code 0 if the mutant was detected, or if the control run passed."""
     if mutant:
         found = finds(ground, mutant, state / f"mutant-{mutant}")
         print(f"{mutant}: {found} acknowledged operations lost, and found" if found else f"{mutant}: BLIND, none found")
@@ -211,15 +213,15 @@ def main(ground: Ground, mutant: str | None, control: str | None, state: Path) -
     folder = state / f"control-{control}"
     ground.ready()
     try:
-        verdict, law = attempt(ground, control, folder)
+        verdict, replay = attempt(ground, control, folder)
     except DevError:
         evidence(ground.cluster, folder)
         raise
     for violation in verdict.violations:
         print(f"{violation.workload}/{violation.rule}: {violation.text}")
     print(f"the schedule of {control} without the bug: {verdict.lost} lost, {len(verdict.violations)} violations")
-    print(_told(law))
-    wrong = bool(verdict.violations or law.broken)
-    if wrong:
+    print(_replay_summary(replay))
+    failed = bool(verdict.violations or replay.broken)
+    if failed:
         evidence(ground.cluster, folder)
-    return 1 if wrong else 0
+    return 1 if failed else 0

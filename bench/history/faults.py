@@ -1,6 +1,6 @@
-"""Every fault: how it strikes one instance, and how it is undone.
+"""The faults of the history tests: how each is injected into an instance, and how it is undone.
 
-Processes are killed and stopped from the host, which sees those of every pod: nothing inside the pod helps or delays.
+Signals come from the host, which sees the processes of all Pods, so injection depends on nothing inside a Pod.
 """
 
 from __future__ import annotations
@@ -32,12 +32,12 @@ Prepare = Callable[[Scene, Place], bool]
 
 @dataclass(frozen=True, slots=True)
 class Fault:
-    """`strike` returns at once; what it returns ends the fault, after `hold` (from, to) seconds.
+    """A kind of fault. `strike` injects it without blocking and returns an undo function.
 
-    `needs_api`: strikes through the API server. `takes_api`: takes it away. `stale_reads`: the protocol lets a deposed
-    primary answer readers for a moment: after a pause of the whole machine, or when resets are forged. `prepare`: makes
-    an instance one that can be struck, before the round begins; True when something ended there for it. `apart`: names
-    of faults that make no sense at the same time.
+    The fault lasts for `hold` (min, max) seconds. `needs_api`: it is injected through the API server. `takes_api`: it
+    makes the API server unavailable. `stale_reads`: the protocol lets a deposed primary serve reads briefly, as after a
+    machine pause or forged TCP resets. `prepare` sets an instance up before the round, and returns True if it killed
+    processes to do so. `apart` names the faults that cannot be combined with this one.
     """
 
     name: str
@@ -54,19 +54,19 @@ class Fault:
     apart: tuple[str, ...] = ()
 
 
-def _signal(pick: Pick, sign: signal.Signals, what: str) -> Strike:
+def _signal(pick: Pick, signum: signal.Signals, what: str) -> Strike:
     def strike(_: Scene, place: Place, rng: random.Random) -> Undo | None:
         found = pick(place.processes())
         if not found:
             raise DevError(f"{place.instance} has no {what} now")
-        on.send(found, sign)
-        return (lambda: on.send(found, signal.SIGCONT)) if sign == signal.SIGSTOP else None
+        on.send(found, signum)
+        return (lambda: on.send(found, signal.SIGCONT)) if signum == signal.SIGSTOP else None
 
     return strike
 
 
 def _one(pick: Pick) -> Pick:
-    """The first that is found: of several walsenders or backends, one."""
+    """Narrow `pick` to its first match, such as one of several walsenders."""
     return lambda found: pick(found)[:1]
 
 
@@ -77,7 +77,7 @@ def _kill(name: str, what: str, pick: Pick, roles: tuple[str, ...] = ("primary",
 def _freeze(
     name: str, what: str, pick: Pick, roles: tuple[str, ...] = ("primary", "replica"), *, stale_reads: bool = False
 ) -> Fault:
-    about = f"{what} is stopped by SIGSTOP for up to 15 s, then goes on"
+    about = f"{what} is stopped by SIGSTOP for up to 15 s, then resumed"
     strike = _signal(pick, signal.SIGSTOP, what)
     return Fault(f"{name}-freeze", about, strike, roles, hold=(0.5, 15.0), stale_reads=stale_reads)
 
@@ -172,20 +172,20 @@ def _change_silence_timeout_and_cut(scene: Scene, place: Place, rng: random.Rand
 
 
 def _delete_volume(scene: Scene, place: Place, rng: random.Random) -> None:
-    """Its Pod too: as long as that is there, Kubernetes keeps the volume."""
+    """Delete the claim and its Pod, because Kubernetes keeps a claim while a Pod uses it."""
     cluster = scene.cluster
     what = (f"persistentvolumeclaim/{place.instance}", f"pod/{place.instance}")
     cluster.kubectl.run("delete", *what, "-n", cluster.namespace, "--wait=false")
 
 
-def _volumes_there(scene: Scene) -> bool:
-    """Whether every instance has a volume that stays."""
+def _volumes_exist(scene: Scene) -> bool:
+    """Return whether every instance has a claim that is not terminating."""
     claims = scene.cluster.kubectl.list("persistentvolumeclaim", scene.cluster.namespace)
     return set(scene.places) <= {c["metadata"]["name"] for c in claims if "deletionTimestamp" not in c["metadata"]}
 
 
 def _kill_coordinator(scene: Scene, place: Place, rng: random.Random) -> Undo:
-    """The primary is cut off, so that there is an election, and who runs it is killed."""
+    """Partition the primary to force an election, and kill the election's coordinator."""
     agents = [(replica, AGENT(replica.processes())) for replica in scene.named("replica")]
     hunt = Hunt(scene.nodes.cluster.folder, agents, rng.choice(STEPS))
     scene.nodes.cut(place.node)
@@ -198,7 +198,7 @@ def _kill_coordinator(scene: Scene, place: Place, rng: random.Random) -> Undo:
 
 
 def _with_clock(place: Place) -> list[Process]:
-    """Who reads clocks that can be set."""
+    """Return the processes that read the wall clock."""
     found = place.processes()
     return [*on.postmaster(found), *AGENT(found), *HEARTBEAT(found)]
 
@@ -216,20 +216,20 @@ def _step_clock(scene: Scene, place: Place, rng: random.Random) -> Undo:
     found = place.processes()
     seconds = rng.choice(JUMPS)
     if not clock.loaded(_with_clock(place)):
-        raise DevError(f"{place.instance} was started anew, with the machine's clock")
-    there = clock.root(scene.nodes.cluster.run, SUPERVISOR(found))
+        raise DevError(f"{place.instance} has restarted, with the machine's clock")
+    rootfs = clock.root(scene.nodes.cluster.run, SUPERVISOR(found))
     say(f"{place.instance}: the clock jumps by {seconds:+} s")
-    clock.move(there, seconds)
-    return lambda: clock.move(there, 0)
+    clock.move(rootfs, seconds)
+    return lambda: clock.move(rootfs, 0)
 
 
 def _restore_etcd(scene: Scene, place: Place, rng: random.Random) -> Undo:
-    """What etcd holds now it holds again in the end."""
+    """Take a snapshot of etcd. The undo function restores it."""
     scene.nodes.copy_etcd()
     return scene.nodes.restore_etcd
 
 
-def _restore_etcd_of_before(scene: Scene, place: Place, rng: random.Random) -> Undo:
+def _restore_etcd_after_failover(scene: Scene, place: Place, rng: random.Random) -> Undo:
     undo = _restore_etcd(scene, place, rng)
     on.send(SUPERVISOR(place.processes()), signal.SIGKILL)
     return undo
@@ -250,11 +250,11 @@ def _restart(scene: Scene, place: Place, rng: random.Random) -> None:
 
 
 def _restarted(scene: Scene) -> bool:
-    """Whether every pod was made for the last wish."""
+    """Return whether every Pod was created for the latest restart request."""
     found = scene.cluster.get() or {}
-    wish = found["metadata"].get("annotations", {}).get("matriarch.dev/restart")
+    request = found["metadata"].get("annotations", {}).get("matriarch.dev/restart")
     pods = [scene.cluster.pod(name) for name in scene.places]
-    return all(p["metadata"].get("annotations", {}).get("matriarch.dev/restart") == wish for p in pods)
+    return all(p["metadata"].get("annotations", {}).get("matriarch.dev/restart") == request for p in pods)
 
 
 def _kill_operator(scene: Scene, place: Place, rng: random.Random) -> None:
@@ -272,7 +272,7 @@ REPLICA = ("replica",)
 CUT = (2.0, 20.0)
 SLOW = (5.0, 20.0)
 NOT_RESTORED = ("etcd-restore", "etcd-restore-older", "volume-delete")
-"""What a restored etcd says of a volume that was deleted meanwhile does not bring it back: that is for a person."""
+"""Restoring etcd does not bring back a volume deleted since the snapshot. That needs manual intervention."""
 JUMPS = (3600, 30, -30, -600)
 """Seconds by which a clock jumps."""
 
@@ -332,7 +332,7 @@ FAULTS: Mapping[str, Fault] = {
             _delete_volume,
             REPLICA,
             needs_api=True,
-            settled=_volumes_there,
+            settled=_volumes_exist,
         ),
         Fault(
             "coordinator-kill",
@@ -350,7 +350,7 @@ FAULTS: Mapping[str, Fault] = {
             hold=(8.0, 15.0),
             needs_api=True,
         ),
-        Fault("switchover", "a replica shall lead", _switchover, REPLICA, needs_api=True),
+        Fault("switchover", "a planned switchover to a replica", _switchover, REPLICA, needs_api=True),
         Fault("restart", "a rolling restart", _restart, PRIMARY, hold=(20.0, 20.0), needs_api=True, settled=_restarted),
         Fault("operator-kill", "every process of the operator is killed with -9", _kill_operator, PRIMARY),
         Fault("lease-delete", "the Lease is deleted", _delete_lease, PRIMARY, needs_api=True, by_default=False),
@@ -363,7 +363,7 @@ FAULTS: Mapping[str, Fault] = {
         ),
         Fault(
             "etcd-restore",
-            "etcd goes back to a copy, and with it all that Kubernetes knows",
+            "etcd is restored from a snapshot",
             _restore_etcd,
             PRIMARY,
             hold=(20.0, 30.0),
@@ -373,7 +373,7 @@ FAULTS: Mapping[str, Fault] = {
         Fault(
             "etcd-restore-older",
             "the same, to a copy from before a failover: the Lease names the former primary",
-            _restore_etcd_of_before,
+            _restore_etcd_after_failover,
             PRIMARY,
             hold=(20.0, 30.0),
             by_default=False,

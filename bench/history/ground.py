@@ -1,4 +1,4 @@
-"""What histories stand on: the local Kubernetes, the operator of the present sources, a DatabaseCluster to strike."""
+"""The environment of the history tests: local Kubernetes, the operator from this tree, and a DatabaseCluster."""
 
 from __future__ import annotations
 
@@ -23,8 +23,11 @@ from dev.kubebox import nodeimages
 
 @dataclass(slots=True)
 class Ground:
-    """`spec`: fields of the DatabaseCluster beyond its size. `image`: that of PostgreSQL, "" where any will do.
-    `archive`: where the cluster's WAL goes; None: nowhere."""
+    """The cluster under test.
+
+    `spec` holds extra DatabaseCluster fields. `image` is the required PostgreSQL image, or "" for any. `archive` is
+    None if WAL is not archived.
+    """
 
     kubectl: Kubectl
     nodes: Nodes
@@ -34,15 +37,15 @@ class Ground:
     archive: Archive | None = None
 
     def archiving(self) -> None:
-        """From the next `ready` on the cluster archives its WAL, and each piece looks at the archive."""
+        """Enable WAL archiving at the next `ready`, and check the archive after each piece."""
         self.archive = Archive(self.cluster, self.nodes)
         self.spec = {**self.spec, "backup": settings(self.nodes)}
 
     @classmethod
     def up(cls, name: str, database: str) -> Ground:
-        """The Kubernetes of this name, made if there is none, with the operator of the present sources.
+        """Start or reuse the named Kubernetes cluster, and install the operator from this tree.
 
-        What an interrupted run broke is healed first.
+        Faults left by an interrupted run are removed first.
         """
         revive(name)
         ground = cluster.up(name)
@@ -55,11 +58,11 @@ class Ground:
 
     @property
     def loses(self) -> bool:
-        """Whether this DatabaseCluster may lose writes by its own wish: then its Lease names no quorum."""
+        """Whether replication is asynchronous, so that writes can be lost and the Lease names no quorum."""
         return bool(self.spec.get("replication", {}).get("sync", {}).get("mode") == "async")
 
     def ready(self) -> None:
-        """Heals what is broken, makes the DatabaseCluster if there is none, and waits until it is whole."""
+        """Remove leftover faults, create the DatabaseCluster if necessary, and wait until it is healthy."""
         heal_everything(self.kubectl, self.nodes)
         own_namespace(self.kubectl, self.cluster.namespace)
         found = self.cluster.get()
@@ -72,7 +75,7 @@ class Ground:
         if found is None:
             self.cluster.apply(**self.spec)
         self.cluster.patch({"failover": {"stallTimeout": f"{STALL_TIMEOUT}s", "silenceTimeout": None}})
-        # One that an earlier version made is replaced pod by pod: that is no part of what is tested.
+        # A cluster from an earlier version gets a rolling update, which must finish before the test.
         wait(f"pods of {self.image}", self._of_this_version, timeout=WHOLE, show=self.cluster.describe)
         self.whole()
         if self.archive is not None:
@@ -85,14 +88,14 @@ class Ground:
         return (bool(running) and (not self.image or running == {self.image})) or None
 
     def whole(self) -> None:
-        """Until every instance is ready, and with a quorum every replica a voter. Raises DevError when not in time."""
+        """Wait until all instances are ready and, with a quorum, all replicas vote. Raises DevError on timeout."""
         if self.loses:
             self.cluster.wait_ready(timeout=WHOLE)
         else:
             whole(self.cluster)
 
     def renew(self) -> None:
-        """Another DatabaseCluster in place of one that is stuck, or of another kind. Nothing of the old one stays."""
+        """Delete the DatabaseCluster with all its data and recreate it, when it is stuck or its spec has changed."""
         heal_everything(self.kubectl, self.nodes)
         self._remove()
         self.ready()

@@ -1,7 +1,7 @@
-"""A disk that hangs: its file system takes no write until it is thawed, as if the device did not answer.
+"""Simulate a hung disk by freezing its file system, which blocks all writes until it is thawed.
 
-Who writes meanwhile can't even be killed. The end is certain: a process of its own thaws the volume when this one could
-not, and keeps it mounted until then, for nobody thaws what is mounted no more.
+A blocked writer cannot even be killed, so a watchdog process thaws the volume if this process fails to. The watchdog
+also keeps the volume mounted, because an unmounted file system cannot be thawed.
 """
 
 from __future__ import annotations
@@ -37,5 +37,5 @@ def hang(volume: Path | None, limit: float = LIMIT) -> Callable[[], None]:
 
 
 def thaw(volume: Path) -> None:
-    """Also one that does not hang."""
+    """Thaw the volume. Does nothing if it is not frozen."""
     succeeds("fsfreeze", "--unfreeze", volume)

@@ -1,4 +1,4 @@
-"""What is kept of a piece that went wrong: all that tells why, also from pods that are gone by then."""
+"""Collect the evidence for a failed piece, including the logs of deleted Pods."""
 
 from __future__ import annotations
 
@@ -19,8 +19,7 @@ from dev.host import DevError
 class PodLogs:
     """Holds on to the logs of a namespace's containers while a piece runs.
 
-    The kubelet deletes the log of a container that was replaced twice, and all of a deleted pod. A second name for the
-    same file keeps it.
+    The kubelet deletes a container's log after two restarts, and all logs of a deleted Pod. Hard links preserve them.
     """
 
     def __init__(self, state: Path, namespace: str, folder: Path) -> None:
@@ -29,7 +28,7 @@ class PodLogs:
         self._folder = folder
         self._since = datetime.now(UTC)
         self._seen: set[int] = set()
-        self._looking = threading.Lock()
+        self._scan_lock = threading.Lock()
         self._stop = threading.Event()
         self._thread = threading.Thread(target=self._run, daemon=True)
 
@@ -44,35 +43,35 @@ class PodLogs:
         self._thread.join(timeout=10)
 
     def replayed(self) -> Replayed:
-        """What the agents' transitions say, from the beginning to now."""
-        self._look()
+        """Check the transitions logged since this object was created against the protocol."""
+        self._scan()
         return replayed(self._folder, self._since)
 
     def _run(self) -> None:
         while not self._stop.wait(1.0):
-            self._look()
+            self._scan()
 
-    def _look(self) -> None:
-        with self._looking:
+    def _scan(self) -> None:
+        with self._scan_lock:
             for path in self._state.glob(f"*/podlogs/{self._namespace}_*/*/*.log"):
                 with contextlib.suppress(OSError):
-                    self._take(path)
+                    self._preserve(path)
 
-    def _take(self, path: Path) -> None:
-        number = path.stat().st_ino
-        if number in self._seen:
+    def _preserve(self, path: Path) -> None:
+        inode = path.stat().st_ino
+        if inode in self._seen:
             return
-        self._seen.add(number)
+        self._seen.add(inode)
         pod = path.parent.parent.name.removeprefix(f"{self._namespace}_")
-        target = self._folder / f"{pod}-{path.stem}-{number}.log"
+        target = self._folder / f"{pod}-{path.stem}-{inode}.log"
         try:
             os.link(path, target)
-        except OSError:  # another file system: what is there now, at least
+        except OSError:  # different file system: copy the current content instead
             shutil.copyfile(path, target)
 
 
 def evidence(cluster: Contender, folder: Path) -> None:
-    """The resources, the Lease, events, and logs of now, beside the history that is in the folder already."""
+    """Save the current resources, Lease, events and logs next to the history in `folder`."""
     try:
         dump(cluster.kubectl, [cluster.namespace, NAMESPACE], folder)
     except DevError as e:

@@ -1,4 +1,4 @@
-"""Whether agents kept to the protocol while faults struck: their logs of transitions, held against its table."""
+"""Check the transitions that agents logged under faults against the protocol's rules."""
 
 from __future__ import annotations
 
@@ -10,12 +10,12 @@ from pathlib import Path
 from model.replay import Entry, entry_of, replay
 
 SHOWN = 3
-"""Findings in a report: after the first broken rule others follow from it."""
+"""Maximum findings per report. Later violations usually follow from the first."""
 
 
 @dataclass(frozen=True, slots=True)
 class Replayed:
-    """`broken`: what no rule allows. `missing`: what could not be judged, for lines that are in no log."""
+    """The result of a replay. `broken` lists violations, and `missing` the checks prevented by lost log lines."""
 
     transitions: int
     broken: tuple[str, ...] = ()
@@ -23,9 +23,9 @@ class Replayed:
 
 
 def replayed(logs: Path, since: datetime) -> Replayed:
-    """Judges what was logged after `since` in the containers' logs of a folder, as the kubelet writes them.
+    """Check the transitions logged after `since`, in a folder of container logs in the kubelet's format.
 
-    What was logged before is where each member stood then, and no more: the logs of those days are gone in part.
+    Earlier lines only give each member's initial state, because older logs are incomplete.
     """
     found: list[tuple[datetime, Entry]] = []
     missing = []
@@ -37,7 +37,7 @@ def replayed(logs: Path, since: datetime) -> Replayed:
                         found.append((_time(text), entry))
                 except ValueError as e:
                     missing.append(f"a line that can't be read: {e}")
-    found.sort(key=lambda pair: pair[0])  # one machine's clock, so also over the containers of one member
+    found.sort(key=lambda pair: pair[0])  # a single host clock, so the order holds across containers
     fresh = {entry: None for time, entry in found if time >= since}
     active = {entry.line.member for entry in fresh}
     before = {entry.line.member: entry for time, entry in found if time < since}
@@ -45,15 +45,15 @@ def replayed(logs: Path, since: datetime) -> Replayed:
     missing += [str(f) for f in findings if f.missing]
     if not fresh:
         missing.append("no transition was logged at all")
-    return Replayed(len(fresh), _some(str(f) for f in findings if not f.missing), _some(missing))
+    return Replayed(len(fresh), _truncated(str(f) for f in findings if not f.missing), _truncated(missing))
 
 
 def _time(text: str) -> datetime:
-    """The moment that the container's runtime wrote before a line."""
+    """Parse the timestamp that the container runtime puts before each line."""
     return datetime.fromisoformat(text.partition(" ")[0])
 
 
-def _some(texts: Iterable[str]) -> tuple[str, ...]:
+def _truncated(texts: Iterable[str]) -> tuple[str, ...]:
     everything = list(texts)
     more = (f"and {len(everything) - SHOWN} more",) if len(everything) > SHOWN else ()
     return (*everything[:SHOWN], *more)

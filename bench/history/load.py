@@ -71,10 +71,10 @@ class Load:
         return self._acknowledged
 
     def flowing(self, *, more: int = 200, timeout: float = 60.0) -> None:
-        """Until so many further operations were acknowledged. Raises DevError when they are not in time."""
-        wanted = self.acknowledged() + more
+        """Wait for `more` further acknowledged operations. Raises DevError on timeout."""
+        target = self.acknowledged() + more
         deadline = time.monotonic() + timeout
-        while self.acknowledged() < wanted:
+        while self.acknowledged() < target:
             if self._process and self._process.poll() is not None:
                 raise DevError(f"the clients ended by themselves: {self._process.communicate()[1].strip()[-2000:]}")
             if time.monotonic() > deadline:
@@ -82,22 +82,22 @@ class Load:
             time.sleep(0.25)
 
     def stop(self) -> list[Op]:
-        """Ends the clients, operations under way first, and gives the whole history."""
+        """Stop the clients after their in-flight operations, and return the history."""
         assert self._process is not None
         self._process.terminate()
         try:
-            _, said = self._process.communicate(timeout=30)
+            _, stderr = self._process.communicate(timeout=30)
         except subprocess.TimeoutExpired:
-            self._process.kill()  # what was under way is unknown then
-            _, said = self._process.communicate()
+            self._process.kill()  # in-flight operations become indeterminate
+            _, stderr = self._process.communicate()
         if self._process.returncode not in (0, -9):
-            raise DevError(f"the clients ended with {self._process.returncode}: {said.strip()[-2000:]}")
+            raise DevError(f"the clients ended with {self._process.returncode}: {stderr.strip()[-2000:]}")
         with self.log.open() as lines:
             return parse(lines)
 
 
 def final(database: Database, *, timeout: float = 90.0) -> Final:
-    """What the database holds, read while locks keep every writer out: transactions in doubt are over by then."""
+    """Read the final state under exclusive locks, which wait for all in-doubt transactions to end."""
     tables = {kind: [f"history_{kind.removeprefix('append-')}_{n}" for n in range(TABLES)] for kind in APPENDS}
     everything = ["history_set", "history_cancel", "history_account", "history_transfer"]
     everything += [t for names in tables.values() for t in names]

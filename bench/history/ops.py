@@ -1,4 +1,4 @@
-"""A history: what clients asked for, what they were told, and when.
+"""The history format: client requests, their outcomes and their timestamps.
 
 Every operation is two lines of JSON in a log: its invocation, and how it ended. Ids begin at 1. Stamps are nanoseconds
 of CLOCK_BOOTTIME of one machine, on which all clients run, so "ended before the other began" is a fact.
@@ -51,7 +51,7 @@ class Op:
 
 @dataclass(frozen=True, slots=True)
 class Violation:
-    """Something that a database must not show. `ops` are the ids that prove it."""
+    """A consistency anomaly. `ops` holds the IDs of the operations that prove it."""
 
     workload: str
     rule: str
@@ -78,7 +78,7 @@ def invocation(op: int, client: int, workload: str, kind: str, at: int, value: A
 
 
 def completion(op: int, at: int, outcome: Outcome, value: Any = None, error: str = "") -> str:
-    """The second line; `value` only where it says more than the invocation."""
+    """Format an operation's second line. Pass `value` only if it differs from the invocation's."""
     line: dict[str, Any] = {"op": op, "t": at, "o": outcome}
     if value is not None:
         line["v"] = value
@@ -88,7 +88,7 @@ def completion(op: int, at: int, outcome: Outcome, value: Any = None, error: str
 
 
 def parse(lines: Iterable[str]) -> list[Op]:
-    """The operations of a log, by invocation. A last line without its end is left out: its writer was killed."""
+    """Parse a log into operations in invocation order. Skip a partial last line from a killed writer."""
     begun: dict[int, dict[str, Any]] = {}
     ended: dict[int, dict[str, Any]] = {}
     for line in lines:

@@ -1,4 +1,4 @@
-"""One piece of a run: load, some rounds of faults, and after the last one the question whether all of it was right."""
+"""Run one piece of a history test: start the load, inject a few rounds of faults, and check the history."""
 
 from __future__ import annotations
 
@@ -27,15 +27,14 @@ from dev.clusters.cluster import Nodes
 from dev.host import DevError
 
 WHOLE = 420.0
-"""Seconds in which a cluster must be whole again by itself. The kubelet alone may wait 5 minutes before it starts a
-container again that was killed often."""
+"""Seconds allowed for automatic recovery. The kubelet's crash-loop back-off alone can take 5 minutes."""
 STALE_AFTER = 3 * SECOND  # T_fence, kill and a margin
-CALM = 3.0  # seconds of load before the first fault, and between the last undo and the first look
+CALM = 3.0  # seconds of load before the first fault, and between the last undo and the first health check
 
 
 @dataclass(frozen=True, slots=True)
 class RoundResult:
-    """Seconds, and counts of the operations that began in this round. `epochs`: by how many the Lease went on."""
+    """A round's durations in seconds and operation counts. `epochs` is how far the Lease's epoch advanced."""
 
     faults: str
     struck: tuple[str, ...]
@@ -49,8 +48,11 @@ class RoundResult:
 
 @dataclass(frozen=True, slots=True)
 class PieceResult:
-    """`stuck`: what the cluster said when it was not whole in time, or a step that could not be done. `missing`: what
-    could not be judged of the agents' transitions; that is no violation."""
+    """The result of a piece.
+
+    `stuck` describes a cluster that did not recover in time, or a failed step. `missing` lists the transitions that
+    could not be checked, which are not violations.
+    """
 
     seed: int
     index: int
@@ -69,17 +71,17 @@ class PieceResult:
 
 
 def say(text: str) -> None:
-    """Progress, with the time of day, so that it can be laid beside the pods' logs."""
+    """Log progress with the time of day, for comparison with the Pods' logs."""
     print(f"{time.strftime('%H:%M:%S')} {text}", file=sys.stderr, flush=True)
 
 
 @dataclass(slots=True)
 class _Span:
-    """A round as it went: boot-time instants."""
+    """The timeline of a round, in CLOCK_BOOTTIME nanoseconds."""
 
     plan: Round
     began: int
-    struck: list[str] = field(default_factory=list)
+    injected: list[str] = field(default_factory=list)
     undone: int = 0
     whole: int = 0
     epochs: int = 0
@@ -87,8 +89,11 @@ class _Span:
 
 @dataclass(slots=True)
 class Piece:
-    """`run` strikes, heals, waits and checks; it raises only what makes going on pointless. `archive`: must have all
-    WAL in the end. `behind`: nanoseconds by which reads may be old."""
+    """Injects faults, undoes them, waits for recovery and checks the history.
+
+    `run` raises only if the run cannot continue. `archive` must contain all WAL at the end. `behind` is the allowed
+    staleness of reads in nanoseconds.
+    """
 
     cluster: Cluster
     nodes: Nodes
@@ -101,7 +106,7 @@ class Piece:
     stuck: str = ""
 
     def run(self, seed: int, index: int, rounds: Sequence[Round]) -> PieceResult:
-        """Everything of one piece. What tells why is left in the folder unless all was good."""
+        """Run the piece. If it fails, keep the evidence in the folder."""
         started = time.monotonic()
         shutil.rmtree(self.folder, ignore_errors=True)
         self.folder.mkdir(parents=True)
@@ -121,7 +126,7 @@ class Piece:
                 ops = load.stop()
             ended = boottime()
             verdict = self._verdict(ops)
-            law = logs.replayed()
+            replay = logs.replayed()
             found = [f"{v.workload}/{v.rule}: {v.text} {list(v.ops)}" for v in verdict.violations]
             if not self.stuck and (hole := self._hole()):
                 found.append(f"archive: {hole}")
@@ -131,17 +136,17 @@ class Piece:
                 seconds=round(time.monotonic() - started, 1),
                 rounds=tuple(self._results(ops, ended)),
                 lost=verdict.lost,
-                violations=(*(f"protocol: {text}" for text in law.broken), *found),
+                violations=(*(f"protocol: {text}" for text in replay.broken), *found),
                 stuck=self.stuck,
-                notes={**verdict.notes, "transitions": law.transitions},
-                missing=law.missing,
+                notes={**verdict.notes, "transitions": replay.transitions},
+                missing=replay.missing,
             )
             if not result.good:
                 evidence(self.cluster, self.folder)
         return self._keep(result)
 
     def _round(self, plan: Round, load: Load) -> None:
-        """Raises nothing: what goes wrong makes the cluster stuck."""
+        """Run one round. A failure is recorded in `stuck` instead of raised."""
         say(f"{plan.name}: begins")
         span = _Span(plan, boottime())
         self.spans.append(span)
@@ -153,18 +158,18 @@ class Piece:
             self._strike(scene, span)
             span.undone = boottime()
             time.sleep(CALM)
-            settled = [f for b in plan.blows if (f := FAULTS[b.fault].settled) is not None]
+            settled = [f for b in plan.injections if (f := FAULTS[b.fault].settled) is not None]
             whole(self.cluster, settled=lambda: all(done(scene) for done in settled))
             load.flowing(more=100, timeout=60)
             span.whole, span.epochs = boottime(), self._epoch() - epoch
-            say(f"{plan.name}: {', '.join(span.struck)}; whole {(span.whole - span.undone) / SECOND:.1f} s after")
+            say(f"{plan.name}: {', '.join(span.injected)}; whole {(span.whole - span.undone) / SECOND:.1f} s after")
         except DevError as e:
-            self.stuck = f"{plan.name} ({', '.join(span.struck)}): {e}"
+            self.stuck = f"{plan.name} ({', '.join(span.injected)}): {e}"
             say(f"STUCK: {self.stuck}")
 
     def _prepare(self, plan: Round, load: Load) -> None:
-        """Each instance as the faults of a round need it, the primary last; the cluster is whole again after each."""
-        for prepare in {p for b in plan.blows if (p := FAULTS[b.fault].prepare) is not None}:
+        """Prepare each instance for the round's faults, the primary last, and wait for recovery after each."""
+        for prepare in {p for b in plan.injections if (p := FAULTS[b.fault].prepare) is not None}:
             scene = Scene.look(self.cluster, self.nodes)
             for place in (*scene.named("replica"), *scene.named("primary")):
                 if prepare(scene, place):
@@ -173,35 +178,35 @@ class Piece:
                     load.flowing(more=100, timeout=60)
 
     def _strike(self, scene: Scene, span: _Span) -> None:
-        """All blows and their undoing, each at its time. Undone is everything, whatever goes wrong."""
+        """Inject and undo the faults on schedule. All of them are undone even after an error."""
         agenda: list[tuple[float, Callable[[], None]]] = []
-        undoing: list[Undo] = []
+        pending_undos: list[Undo] = []
         begun = time.monotonic()
 
         def strike(number: int) -> None:
-            blow = span.plan.blows[number]
-            fault = FAULTS[blow.fault]
-            place = self.rng.choice(scene.named(blow.role))
+            injection = span.plan.injections[number]
+            fault = FAULTS[injection.fault]
+            place = self.rng.choice(scene.named(injection.role))
             at = boottime()
             try:
                 undo = fault.strike(scene, place, self.rng)
             except DevError as e:
-                span.struck.append(f"{blow.fault} not struck: {str(e)[:100]}")
+                span.injected.append(f"{injection.fault} not struck: {str(e)[:100]}")
                 return
-            span.struck.append(f"{blow.fault} at {place.instance} ({blow.role}) for {blow.hold:.1f} s")
+            span.injected.append(f"{injection.fault} at {place.instance} ({injection.role}) for {injection.hold:.1f} s")
             if undo is not None:
-                undoing.append(undo)
-                agenda.append((time.monotonic() - begun + blow.hold, lambda: undo_it(undo)))
-            elif blow.hold:
-                agenda.append((time.monotonic() - begun + blow.hold, lambda: None))
+                pending_undos.append(undo)
+                agenda.append((time.monotonic() - begun + injection.hold, lambda: run_undo(undo)))
+            elif injection.hold:
+                agenda.append((time.monotonic() - begun + injection.hold, lambda: None))
             if fault.stale_reads:
-                self.stale.append((at, at + int(blow.hold * SECOND) + STALE_AFTER))
+                self.stale.append((at, at + int(injection.hold * SECOND) + STALE_AFTER))
 
-        def undo_it(undo: Undo) -> None:
+        def run_undo(undo: Undo) -> None:
             undo()
-            undoing.remove(undo)
+            pending_undos.remove(undo)
 
-        agenda += [(b.at, lambda n=n: strike(n)) for n, b in enumerate(span.plan.blows)]  # type: ignore[misc]
+        agenda += [(b.at, lambda n=n: strike(n)) for n, b in enumerate(span.plan.injections)]  # type: ignore[misc]
         try:
             while agenda:
                 agenda.sort(key=lambda entry: entry[0])
@@ -209,18 +214,18 @@ class Piece:
                 time.sleep(max(0.0, begun + at - time.monotonic()))
                 act()
         finally:
-            with contextlib.ExitStack() as rest:  # calls each of them, whichever fails
-                for undo in undoing:
-                    rest.callback(undo)
+            with contextlib.ExitStack() as cleanup:  # runs every callback, even if one fails
+                for undo in pending_undos:
+                    cleanup.callback(undo)
 
     def _verdict(self, ops: Sequence[Op]) -> Verdict:
         try:
-            there = final(self.cluster.database())
+            final_state = final(self.cluster.database())
         except Exception as e:  # noqa: BLE001 - whatever stands in the way of the last read is the finding
             self.stuck = self.stuck or f"the last read: {type(e).__name__}: {e}"
             return Verdict()
-        (self.folder / "final.json").write_text(json.dumps(asdict(there)))
-        return check(ops, there, stale_allowed=self.stale, behind=self.behind)
+        (self.folder / "final.json").write_text(json.dumps(asdict(final_state)))
+        return check(ops, final_state, stale_allowed=self.stale, behind=self.behind)
 
     def _hole(self) -> str:
         if self.archive is None:
@@ -233,16 +238,16 @@ class Piece:
     def _results(self, ops: Sequence[Op], ended: int) -> list[RoundResult]:
         found = []
         for span, until in zip(self.spans, [*(s.began for s in self.spans[1:]), ended], strict=True):
-            mine = [op for op in ops if span.began <= op.invoked < until]
+            round_ops = [op for op in ops if span.began <= op.invoked < until]
             found.append(
                 RoundResult(
                     faults=span.plan.name,
-                    struck=tuple(span.struck),
+                    struck=tuple(span.injected),
                     outage=round(outage(ops, after=span.began, until=span.whole or until), 2),
                     whole_after=round((span.whole - span.undone) / SECOND, 1) if span.whole else WHOLE,
-                    operations=len(mine),
-                    acknowledged=sum(op.ok for op in mine),
-                    unknown=sum(op.outcome == "info" for op in mine),
+                    operations=len(round_ops),
+                    acknowledged=sum(op.ok for op in round_ops),
+                    unknown=sum(op.outcome == "info" for op in round_ops),
                     epochs=span.epochs,
                 )
             )
@@ -265,21 +270,21 @@ class Piece:
 
 
 def whole(cluster: Cluster, *, settled: Callable[[], bool] = lambda: True, timeout: float = WHOLE) -> None:
-    """Until nothing is missing: every instance ready, every replica a voter, and that twice in a second.
+    """Wait until two consecutive polls find every instance ready and every replica a voter.
 
-    Raises DevError with the cluster's own words when it is not in time.
+    Raises DevError with the cluster's status on timeout.
     """
-    seen = 0
+    healthy_polls = 0
 
-    def look() -> bool | None:
-        nonlocal seen
+    def is_stable() -> bool | None:
+        nonlocal healthy_polls
         found = cluster.get()
         good = found is not None and holds(found, "Ready") and settled()
         if good and found is not None:
-            wanted = found["spec"]["instances"]
+            instances = found["spec"]["instances"]
             state = cluster.lease_state()
-            good = found["status"].get("readyInstances") == wanted and len(state.get("voters", ())) == wanted - 1
-        seen = seen + 1 if good else 0
-        return seen > 1 or None
+            good = found["status"].get("readyInstances") == instances and len(state.get("voters", ())) == instances - 1
+        healthy_polls = healthy_polls + 1 if good else 0
+        return healthy_polls > 1 or None
 
-    wait(f"{cluster.name} whole by itself", look, timeout=timeout, poll=0.7, show=cluster.describe)
+    wait(f"{cluster.name} whole by itself", is_stable, timeout=timeout, poll=0.7, show=cluster.describe)

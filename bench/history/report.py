@@ -1,4 +1,4 @@
-"""The table of a run: what struck, how long writes stopped, and whether anything was lost. Pure."""
+"""Format the results of a run: faults, write outages and lost writes. Pure."""
 
 from __future__ import annotations
 
@@ -13,9 +13,9 @@ HEADER = (
 
 
 def table(results: Sequence[Mapping[str, Any]]) -> str:
-    """Markdown; `results` are the lines of a state file. `lost` is that of the pieces in which the faults struck.
+    """Format a state file's results as Markdown. `lost` covers the entire pieces that contained the fault.
 
-    `epochs` says how often leadership was claimed anew: by an election, a planned switchover, or a reclaim.
+    `epochs` counts elections, planned switchovers and reclaims.
     """
     rows: dict[str, list[tuple[Mapping[str, Any], Mapping[str, Any]]]] = {}
     for result in results:
@@ -50,14 +50,14 @@ def _row(name: str, pairs: Sequence[tuple[Mapping[str, Any], Mapping[str, Any]]]
 
 
 def summary(results: Sequence[Mapping[str, Any]]) -> str:
-    """The last lines of a run: how much was tried, and everything that was wrong."""
-    wrong = [r for r in results if r["lost"] or r["violations"] or r["stuck"]]
+    """Summarize a run: the totals, followed by every failure."""
+    failed = [r for r in results if r["lost"] or r["violations"] or r["stuck"]]
     hours = sum(r["seconds"] for r in results) / 3600
     lost = sum(r["lost"] for r in results)
     stuck = sum(bool(r["stuck"]) for r in results)
-    all_in_all = f"{len(results)} pieces in {hours:.2f} h, {len(wrong)} of them wrong"
-    lines = [f"{all_in_all}; {lost} acknowledged operations lost, {stuck} times stuck"]
-    for r in wrong:
+    totals = f"{len(results)} pieces in {hours:.2f} h, {len(failed)} of them wrong"
+    lines = [f"{totals}; {lost} acknowledged operations lost, {stuck} times stuck"]
+    for r in failed:
         lines.append(f"piece {r['seed']}/{r['index']}, kept in {r['kept']}:")
         lines += [f"  {v}" for v in r["violations"][:10]]
         if r["stuck"]:

@@ -1,6 +1,6 @@
-"""The cluster that is struck, as this machine sees it: who is primary, where everybody runs, which processes are whose.
+"""The cluster under test as the host sees it: the primary, and each instance's node and processes.
 
-Looked at before a blow, so that the blow itself needs no API server and falls at once.
+This is gathered in advance, so that injecting a fault is immediate and needs no API server.
 """
 
 from __future__ import annotations
@@ -38,14 +38,14 @@ def processes(uid: str) -> list[Process]:
 
 
 def postmaster(found: list[Process]) -> list[Process]:
-    """The one whose parent is no `postgres`."""
+    """Select the PostgreSQL process whose parent is not a PostgreSQL process."""
     of_postgres = servers(found)
     pids = {p.pid for p in of_postgres}
     return [p for p in of_postgres if p.parent not in pids]
 
 
 def titled(*words: str) -> Pick:
-    """Processes that call themselves so."""
+    """Return a selector for processes whose title contains one of `words`."""
     return lambda found: [p for p in found if any(word in p.command for word in words)]
 
 
@@ -55,7 +55,7 @@ def backends(found: list[Process]) -> list[Process]:
 
 
 def send(targets: Iterable[Process], sign: signal.Signals) -> None:
-    """The signal to each that is still there."""
+    """Send the signal to each process that still exists."""
     for process in targets:
         with contextlib.suppress(ProcessLookupError):
             os.kill(process.pid, sign)
@@ -97,7 +97,7 @@ def locate(cluster: Contender, instance: str) -> Place:
 
 @dataclass(frozen=True, slots=True)
 class Scene:
-    """A look at the cluster."""
+    """A snapshot of the cluster's topology."""
 
     cluster: Cluster
     nodes: Nodes
@@ -107,7 +107,10 @@ class Scene:
 
     @classmethod
     def look(cls, cluster: Cluster, nodes: Nodes) -> Scene:
-        """The primary is whom the Lease names: the status may lag. Raises DevError while a pod is missing."""
+        """Take a snapshot.
+
+        The primary comes from the Lease, since the status may lag. Raises DevError if a Pod is missing.
+        """
         primary = holder(cluster.lease_state())
         places = {name: locate(cluster, name) for name in cluster.instances()}
         operators = tuple(p["metadata"]["uid"] for p in cluster.kubectl.list("pod", NAMESPACE, OPERATOR))
@@ -119,7 +122,7 @@ class Scene:
 
 
 def holder(state: dict[str, Any]) -> str:
-    """The instance that leads by this state of the Lease, "" when none does."""
+    """Return the instance that holds the Lease, or ""."""
     return str((state.get("holder") or [""])[0])
 
 
@@ -130,8 +133,9 @@ def replicas(cluster: Cluster) -> str:
 
 
 def heal_everything(kubectl: Kubectl, nodes: Nodes) -> None:
-    """Whatever an interrupted run left behind: the API server, nodes, cables, stopped processes, the store, volumes,
-    clocks, slowness.
+    """Remove all faults left by an interrupted run.
+
+    This covers the API server, nodes, network links, stopped processes, the store, volumes, clocks and throttling.
 
     Raises DevError when the local Kubernetes cannot be brought back.
     """
@@ -153,7 +157,7 @@ def heal_everything(kubectl: Kubectl, nodes: Nodes) -> None:
 
 
 def revive(name: str) -> None:
-    """Heals the local Kubernetes of this name, if there is one: what looks broken would be replaced, or passed over."""
+    """Remove faults from the named local Kubernetes, if it exists, so that it is not replaced or skipped as broken."""
     with contextlib.suppress(DevError, OSError), lifecycle.whole(name) as cluster:  # what cannot be healed is broken
         if cluster is not None:
             heal_everything(Kubectl(cluster.kubeconfig), Nodes(cluster))

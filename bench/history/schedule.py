@@ -1,4 +1,4 @@
-"""What strikes when: drawn from a seed, so that a run can be had again. Pure."""
+"""Derive a reproducible fault schedule from a seed. Pure."""
 
 from __future__ import annotations
 
@@ -24,18 +24,18 @@ class Blow:
 
 @dataclass(frozen=True, slots=True)
 class Round:
-    """One or two faults; then the cluster must be whole again by itself."""
+    """One or two faults, after which the cluster must recover automatically."""
 
-    blows: tuple[Blow, ...]
+    injections: tuple[Blow, ...]
 
     @property
     def name(self) -> str:
-        """As it stands in tables: the faults in the order in which they strike, and whom."""
-        return " + ".join(f"{b.fault} ({b.role})" for b in self.blows)
+        """The label in reports: each fault and its target role, in injection order."""
+        return " + ".join(f"{b.fault} ({b.role})" for b in self.injections)
 
 
 def compatible(first: Fault, second: Fault) -> bool:
-    """Whether two faults can be had at once: none can be ordered from an API server that the other took away."""
+    """Return whether two faults can be combined. One must not need the API server while the other stops it."""
     if first.name == second.name and len(first.roles) == 1:
         return False
     if first.name in second.apart or second.name in first.apart:
@@ -46,12 +46,12 @@ def compatible(first: Fault, second: Fault) -> bool:
 
 
 def single(fault: Fault, rng: random.Random) -> Round:
-    """This fault alone."""
-    return Round((_blow(fault, rng, rng.choice(fault.roles), 0.0),))
+    """Return a round with only this fault."""
+    return Round((_injection(fault, rng, rng.choice(fault.roles), 0.0),))
 
 
 def piece(seed: int, index: int, faults: Mapping[str, Fault], *, rounds: int, pairs: float) -> tuple[Round, ...]:
-    """The rounds of piece `index`; a round is a pair with probability `pairs`. The same arguments give the same."""
+    """The rounds of piece `index`; a round is a pair with probability `pairs`. Deterministic."""
     rng = random.Random(f"{seed}/{index}")
     return tuple(_round(rng, list(faults.values()), pair=rng.random() < pairs) for _ in range(rounds))
 
@@ -64,9 +64,9 @@ def _round(rng: random.Random, faults: Sequence[Fault], *, pair: bool) -> Round:
     second = rng.choice(others)
     role = rng.choice(first.roles)
     roles = [r for r in second.roles if second.name != first.name or r != role]
-    one = _blow(first, rng, role, 0.0)
-    return Round((one, _blow(second, rng, rng.choice(roles), round(rng.random() * rng.choice(GAPS), 2))))
+    one = _injection(first, rng, role, 0.0)
+    return Round((one, _injection(second, rng, rng.choice(roles), round(rng.random() * rng.choice(GAPS), 2))))
 
 
-def _blow(fault: Fault, rng: random.Random, role: str, at: float) -> Blow:
+def _injection(fault: Fault, rng: random.Random, role: str, at: float) -> Blow:
     return Blow(fault.name, role, at, round(rng.uniform(*fault.hold), 2))

@@ -1,4 +1,4 @@
-"""One client's connection, and how its errors are told apart: certainly without effect, or unknown."""
+"""A client's connection, and the classification of its errors as definite failures or indeterminate."""
 
 from __future__ import annotations
 
@@ -18,10 +18,12 @@ T = TypeVar("T")
 CONNECT_TIMEOUT = 1.0
 BACK_OFF = (0.0, 0.02, 0.05, 0.1)  # seconds before each further try to connect; the last one repeats
 SCATTERED = 0.5
-"""Seconds by which a random pause grows from the third time-out in a row on, to four times as much. On a starved
-machine clients that all try at once take from each other the time that one of them needs, for ever."""
+"""Seconds of jitter added per consecutive timeout from the third on, up to four times this value.
 
-# The server ends the session, or does not know itself: what was sent may have been carried out.
+On a starved machine, clients that all retry together can keep each other from ever connecting.
+"""
+
+# SQLSTATE classes for terminated sessions and internal errors: the statement may have taken effect.
 UNKNOWN_CLASSES = ("08", "57P", "58", "XX", "F0")
 ERRORS = (OSError, TimeoutError, asyncpg.PostgresError, asyncpg.InterfaceError, asyncpg.InternalClientError)
 
@@ -38,7 +40,7 @@ def words(error: BaseException) -> str:
 
 
 def outcome_of(error: BaseException, *, sent: bool) -> Outcome:
-    """What an error says of a change. `sent`: the commit, or the one statement that is its own, had been sent."""
+    """Classify a write that raised `error`. `sent` means that the COMMIT or autocommit statement was sent."""
     if not sent:
         return "fail"
     if isinstance(error, asyncpg.PostgresError) and not isinstance(error, asyncpg.PostgresConnectionError):
@@ -47,7 +49,7 @@ def outcome_of(error: BaseException, *, sent: bool) -> Outcome:
 
 
 class SlowError(TimeoutError):
-    """An answer did not come in time; the connection is closed without a word to the server."""
+    """The server did not answer in time. The connection is closed without a cancel request."""
 
 
 class Session:
@@ -62,7 +64,7 @@ class Session:
         self.warned = False
 
     async def connection(self) -> Any | None:
-        """An open connection, or None after a failed try, which was waited for."""
+        """Return an open connection, reconnecting with back-off if necessary. Return None if the attempt fails."""
         if self._connection is not None and not self._connection.is_closed():
             return self._connection
         scattered = random.uniform(0, SCATTERED * min(max(self._timeouts - 2, 0), 4))
@@ -85,8 +87,8 @@ class Session:
     async def within(self, work: Coroutine[Any, Any, T]) -> T:
         """The result of `work`, or SlowError.
 
-        The driver's own time-outs, and a cancelled task, send the server a request to cancel. That is what the workload
-        `cancel` is about; all others must not do it, so the connection is closed under a task that takes too long.
+        A driver timeout or a cancelled task would send a cancel request to the server. Only the `cancel` workload may
+        do that, so a slow task is ended by closing its connection.
         """
         task = asyncio.ensure_future(work)
         done, _ = await asyncio.wait({task}, timeout=self._timeout)
@@ -94,17 +96,17 @@ class Session:
             self.drop()
             await asyncio.wait({task}, timeout=1.0)
             if task.done() and not task.cancelled():
-                task.exception()  # looked at, so that nobody complains
+                task.exception()  # avoids asyncio's "never retrieved" warning
             raise SlowError(f"no answer within {self._timeout:g} s")
         return task.result()
 
     async def heard_warning(self) -> bool:
-        """Whether the server warned since `warned` was last reset; the driver tells it in the loop's next turn."""
+        """Return whether the server warned since `warned` was reset. The driver reports it one loop iteration later."""
         await asyncio.sleep(0)
         return self.warned
 
     def drop(self) -> None:
-        """Closes at once; the next use opens anew."""
+        """Close the connection immediately. The next use reconnects."""
         if self._connection is not None:
             self._connection.terminate()
             self._connection = None
@@ -116,7 +118,7 @@ async def unless_stopped(stop: asyncio.Event, seconds: float) -> None:
 
 
 async def quietly(work: Awaitable[Any]) -> None:
-    """Waits for `work`, whose time-out is no error."""
+    """Await `work`, ignoring a timeout."""
     try:
         await work
     except TimeoutError:
@@ -124,5 +126,5 @@ async def quietly(work: Awaitable[Any]) -> None:
 
 
 def uri_from_environment() -> str:
-    """DATABASE_URL: no password stands in an argument."""
+    """Read DATABASE_URL, which keeps the password out of the command line."""
     return os.environ.get("DATABASE_URL", "")

@@ -1,4 +1,4 @@
-"""The workloads: what each kind of client asks for, again and again, and how it remembers what it was told."""
+"""The workloads: the operations that each kind of client repeats, and how it logs their outcomes."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ INSERT INTO history_register SELECT i, 0 FROM generate_series(0, 9) i;
 
 
 class Log:
-    """Where all clients of one process write; ids count from 1."""
+    """The operation log shared by all clients of a process. IDs start at 1."""
 
     def __init__(self, file: TextIO) -> None:
         self._file = file
@@ -68,7 +68,7 @@ class Client(ABC):
         return self.number << 32 | next(self._serial)
 
     async def run(self, stop: asyncio.Event) -> None:
-        """Until `stop`; the operation under way is finished."""
+        """Run operations until `stop` is set, finishing the current one."""
         while not stop.is_set():
             connection = await self.session.connection()
             if connection is not None:
@@ -96,14 +96,14 @@ class Client(ABC):
             await self.succeeded(number)
 
     async def succeeded(self, number: int, value: Any = None) -> None:
-        """Acknowledged; with a warning, the commit is known to the primary alone."""
+        """Log a success, or an indeterminate outcome if a warning shows that the commit may not be replicated."""
         if await self.session.heard_warning():
             self.log.end(number, "info", error="WARNING: the wait for replication was cancelled")
         else:
             self.log.end(number, "ok", value)
 
     def failed(self, number: int, error: BaseException, *, sent: bool) -> None:
-        """The connection is given up: what state it is in is not worth knowing."""
+        """Log the error and drop the connection, whose state is unknown."""
         self.log.end(number, outcome_of(error, sent=sent), error=words(error))
         self.session.drop()
 
@@ -145,7 +145,7 @@ class Impatient(Client):
                 await self._cancelled_after(limit, connection, self.session.within(connection.execute(sql, value)))
         except ERRORS as e:
             if isinstance(e, TimeoutError) and not isinstance(e, SlowError):
-                self.log.end(number, "info", error=words(e))  # the driver cancels, and goes on with the connection
+                self.log.end(number, "info", error=words(e))  # the driver cancels and keeps the connection
             else:
                 self.failed(number, e, sent=True)
         else:
@@ -164,18 +164,18 @@ class Impatient(Client):
 
 
 class Teller(Client):
-    """Transfers, each with a line in the ledger; now and then a look at all accounts."""
+    """Makes transfers, each with a ledger entry, and sometimes reads all accounts."""
 
     workload = "bank"
     pace = 0.08
 
     async def once(self, connection: Any) -> None:
         if self.rng.random() < 0.4:
-            await self._look(connection)
+            await self._read_accounts(connection)
         else:
             await self._transfer(connection)
 
-    async def _look(self, connection: Any) -> None:
+    async def _read_accounts(self, connection: Any) -> None:
         number = self.log.begin(self.number, self.workload, "read", None)
         try:
             rows = await self.session.within(connection.fetch("SELECT id, balance FROM history_account"))
@@ -195,7 +195,7 @@ class Teller(Client):
             if self.rng.random() < 0.02:  # as a migration does; a reader on a replica holds up its replay there
                 sql = "LOCK TABLE history_account IN ACCESS EXCLUSIVE MODE"
                 await self.session.within(connection.execute(sql))
-            steps = sorted([(source, -amount), (target, amount)])  # in one order, or they lock each other out
+            steps = sorted([(source, -amount), (target, amount)])  # a fixed lock order avoids deadlocks
             for account, change in steps:
                 sql = "UPDATE history_account SET balance = balance + $2 WHERE id = $1"
                 await self.session.within(connection.execute(sql, account, change))
@@ -210,7 +210,7 @@ class Teller(Client):
 
 
 class LongReader(Client):
-    """Looks at all accounts on a replica, in a transaction that stays open for seconds: a heir must not wait for it."""
+    """Reads all accounts on a replica in a transaction that lasts seconds. Promotion must not wait for it."""
 
     workload = "bank"
     timeout = 12.0
@@ -295,7 +295,7 @@ class SerialAppender(Appender):
 
 
 class RegisterWriter(Client):
-    """Counts one register up; nobody else writes it."""
+    """Increments a register as its only writer."""
 
     workload = "register"
     pace = 0.05
@@ -312,7 +312,7 @@ class RegisterWriter(Client):
 
 
 class RegisterReader(Client):
-    """Reads registers over one connection that it keeps as long as it lives: an old primary is asked, too."""
+    """Reads registers over one long-lived connection, so that reads also reach a deposed primary."""
 
     workload = "register"
     pace = 0.04
@@ -331,8 +331,10 @@ class RegisterReader(Client):
 
 
 class Sleeper(RegisterReader):
-    """A reader that thinks for seconds, so that its next read may be asked of a primary that has been deposed since,
-    and that waits long enough to hear what one says that was frozen."""
+    """Pauses for seconds between reads, so that a read may reach a primary that was deposed meanwhile.
+
+    Its timeout is long enough to get the answer of a primary that was frozen.
+    """
 
     pace = 5.0
     timeout = 12.0

@@ -1,4 +1,4 @@
-"""The peer's cluster as a contender: made, watched and handed over by what Patroni itself offers for that."""
+"""The Patroni cluster under test, controlled through Patroni's own interfaces."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ SELECTOR = ",".join(f"{key}={value}" for key, value in LABELS.items())
 
 
 def load_image(ground: Ground) -> str:
-    """The peer's image, built when it is not there, on every node; its name."""
+    """Build the Patroni image if necessary, load it on every node, and return its name."""
     if ground.nodes is None:
         raise DevError("the peer is measured on the local Kubernetes alone (CLUSTER=kubebox)")
     image = images.build_file("patroni", CONTAINERFILE)
@@ -56,7 +56,7 @@ class Patroni:
         return leader
 
     def _leader(self) -> str:
-        """Empty while nobody has the key, as in the middle of every switchover."""
+        """Return the holder of the leader key, or "" if there is none, as during a switchover."""
         found = self.kubectl.get("endpoints", NAME, self.namespace) or {}
         return str(found.get("metadata", {}).get("annotations", {}).get("leader") or "")
 
@@ -78,12 +78,12 @@ class Patroni:
         return Database(uri, self.kubectl.resolve(uri))
 
     def create(self, image: str, settings: Settings, size: str, limits: Mapping[str, str]) -> None:
-        """A new cluster with these settings; one that is there goes first, with its volumes."""
+        """Create a cluster with these settings, after deleting any existing one with its volumes."""
         self.remove()
         own_namespace(self.kubectl, self.namespace)
-        small = cluster_manifest("any")["spec"]  # what ours asks for
+        small = cluster_manifest("any")["spec"]  # the same requests as Matriarch
         passwords = {name: secrets.token_hex(16) for name in ("superuser", "replication", "password")}
-        made = objects(
+        manifests = objects(
             image=image,
             namespace=self.namespace,
             settings=settings,
@@ -92,21 +92,22 @@ class Patroni:
             size=size,
             limits=limits,
         )
-        self.kubectl.apply(*made, namespace=self.namespace)
+        self.kubectl.apply(*manifests, namespace=self.namespace)
 
     def remove(self) -> None:
-        """All that belongs to it."""
+        """Delete all of the cluster's objects."""
         if self.kubectl.get("namespace", self.namespace) is None:
             return
         where = ("-n", self.namespace, "-l", SELECTOR, "--ignore-not-found")
-        # Its rights go first: a Patroni outlives its pod's object, and could leave its keys to the next cluster.
+        # Revoke RBAC first: a Patroni process can outlive its Pod object and write keys that the next cluster would
+        # see.
         self.kubectl.run("delete", "rolebinding,statefulset", *where, timeout=120)
         self.kubectl.run("delete", "pod", *where, "--grace-period=0", "--force", timeout=120)
         kinds = "persistentvolumeclaim,service,endpoints,configmap,secret,role,serviceaccount"
         self.kubectl.run("delete", kinds, *where, timeout=120)
 
     def address(self) -> str:
-        """At which the leader answers, whoever it is."""
+        """Return the address of the Service that routes to the leader."""
         return str(self.kubectl.need("service", NAME, self.namespace)["spec"]["clusterIP"])
 
     def pods(self) -> list[Object]:
@@ -124,20 +125,22 @@ class Patroni:
         return wait("Patroni with all members streaming", seen, timeout=timeout, poll=1.0, show=self.describe)
 
     def forget_crashes(self) -> None:
-        """Replaces every pod whose container has ended before.
+        """Replace every Pod whose container has restarted, to reset the kubelet's back-off.
 
-        A kubelet starts a container again at once the first time, and after 10 s, 20 s and so on from then on.
-        Patroni's outage would be that wait, and tell of the runs before.
+        The first restart is immediate, but later ones wait 10 s, 20 s and so on. Earlier runs would otherwise inflate
+        Patroni's outage.
         """
         for pod in self.pods():
             if any(one["restartCount"] for one in pod["status"].get("containerStatuses", ())):
                 self.kubectl.delete("pod", pod["metadata"]["name"], self.namespace)
 
     def hand_over(self, instance: str) -> None:
-        wish = {"leader": self.primary, "candidate": instance}
+        request = {"leader": self.primary, "candidate": instance}
         with contextlib.closing(HTTPConnection(self.address(), REST_PORT, timeout=5)) as leader:
             try:
-                leader.request("POST", "/switchover", json.dumps(wish))  # its answer comes when it is over
+                leader.request(
+                    "POST", "/switchover", json.dumps(request)
+                )  # the response comes only after the switchover
             except OSError as e:
                 raise DevError(f"Patroni's leader can't be asked to hand over to {instance}: {e}") from e
 
@@ -149,7 +152,7 @@ class Patroni:
 
 
 def members(address: str) -> list[dict[str, Any]]:
-    """What the leader says of all members; nothing while none answers."""
+    """Return the members that the leader reports, or [] if it does not answer."""
     try:
         with contextlib.closing(HTTPConnection(address, REST_PORT, timeout=2)) as leader:
             leader.request("GET", "/cluster")

@@ -1,8 +1,8 @@
-"""What the peer is made of: its settings, and the objects that a cluster of three takes. Pure.
+"""The configuration and manifests of a three-instance Patroni cluster. Pure.
 
 Patroni keeps its state in Endpoints, the mode that its documentation recommends, because the leader and the address of
-the write Service then change in one update. Everything that is not its own is as in our cluster: PostgreSQL 17 from the
-same archive, requests, volumes, one instance a node, a commit that waits for one of two standbys and never for none.
+the write Service then change in one update. Everything else matches the Matriarch cluster: PostgreSQL 17 from the same
+archive, requests, volumes, one instance per node, and commits that always wait for one of two standbys.
 """
 
 from __future__ import annotations
@@ -16,9 +16,9 @@ Settings = Literal["default", "fastest"]
 
 SETTINGS: Mapping[Settings, Object] = {
     "default": {"ttl": 30, "loop_wait": 10, "retry_timeout": 10},
-    # The least that its documentation allows (dynamic configuration): ttl 20, loop_wait 1, retry_timeout 3. What else
-    # shortens an outage goes with it: a primary that crashed gives its key up at once instead of recovering first, and
-    # with the failsafe mode a stopped API server demotes nobody while all members answer.
+    # The documented minimums (dynamic configuration) are ttl 20, loop_wait 1 and retry_timeout 3. Two more settings
+    # shorten outages: a crashed primary releases the leader key instead of recovering first, and failsafe mode keeps
+    # the primary during an API outage as long as all members answer.
     "fastest": {"ttl": 20, "loop_wait": 1, "retry_timeout": 3, "primary_start_timeout": 0, "failsafe_mode": True},
 }
 
@@ -37,7 +37,7 @@ PARAMETERS: Object = {
     "recovery_init_sync_method": "syncfs",
     "password_encryption": "scram-sha-256",
 }
-QUICK_WAL: Object = {  # as ours has them; PostgreSQL's defaults are 5 s, 10 s, 60 s, 60 s
+QUICK_WAL: Object = {  # Matriarch's values; PostgreSQL's defaults are 5 s, 10 s, 60 s, 60 s
     "wal_retrieve_retry_interval": "100ms",
     "wal_receiver_status_interval": "1s",
     "wal_receiver_timeout": "5s",
@@ -51,7 +51,7 @@ VOLUME = "/var/lib/postgresql"
 LABELS = {"application": "patroni", "cluster-name": NAME}
 REST_PORT = 8008
 PORTS = [{"name": "postgresql", "port": 5432}, {"name": "rest", "port": REST_PORT}]
-"""Of the write Service. The bench asks the leader's REST API there, which costs far less than `kubectl exec`."""
+"""The write Service's ports. Querying the leader's REST API there is much cheaper than `kubectl exec`."""
 _UID = 999
 
 CREATE_DATABASE = f"""\
@@ -153,7 +153,7 @@ def _container(image: str, resources: Object) -> Object:
 
 
 def _stateful_set(image: str, resources: Object, size: str, settings: Settings) -> Object:
-    apart = {"labelSelector": {"matchLabels": LABELS}, "topologyKey": "kubernetes.io/hostname"}
+    anti_affinity = {"labelSelector": {"matchLabels": LABELS}, "topologyKey": "kubernetes.io/hostname"}
     pod = {
         "serviceAccountName": NAME,
         "enableServiceLinks": False,  # Patroni would read PATRONI_PORT and its like as its own settings
@@ -162,10 +162,10 @@ def _stateful_set(image: str, resources: Object, size: str, settings: Settings) 
             "runAsUser": _UID,
             "runAsGroup": _UID,
             "fsGroup": _UID,
-            # Only a new volume is given to the group: PostgreSQL refuses a data folder that a group may write to.
+            # Apply fsGroup only to a new volume, because PostgreSQL rejects a group-writable data directory.
             "fsGroupChangePolicy": "OnRootMismatch",
         },
-        "affinity": {"podAntiAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": [apart]}},
+        "affinity": {"podAntiAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": [anti_affinity]}},
         "containers": [_container(image, resources)],
         "volumes": [
             {"name": "config", "configMap": {"name": f"{NAME}-files"}},
@@ -189,11 +189,11 @@ def _stateful_set(image: str, resources: Object, size: str, settings: Settings) 
     }
 
 
-def _rights() -> list[Object]:
+def _rbac() -> list[Object]:
     group = "rbac.authorization.k8s.io"
-    everything = ["create", "delete", "deletecollection", "get", "list", "patch", "update", "watch"]
+    all_verbs = ["create", "delete", "deletecollection", "get", "list", "patch", "update", "watch"]
     rules = [
-        {"apiGroups": [""], "resources": ["endpoints", "configmaps"], "verbs": everything},
+        {"apiGroups": [""], "resources": ["endpoints", "configmaps"], "verbs": all_verbs},
         {"apiGroups": [""], "resources": ["pods"], "verbs": ["get", "list", "patch", "update", "watch"]},
         {"apiGroups": [""], "resources": ["services"], "verbs": ["create", "get", "list", "watch"]},
     ]
@@ -220,14 +220,14 @@ def objects(
     size: str,
     limits: Mapping[str, str] | None = None,
 ) -> list[Object]:
-    """Everything for one cluster. `passwords` for `superuser`, `replication` and `password` (the application's)."""
+    """Return all manifests. `passwords` has the keys `superuser`, `replication` and `password` (the application's)."""
     uri = f"postgresql://{USER}:{passwords['password']}@{NAME}.{namespace}.svc:5432/{DATABASE}"
     files = {
         "patroni.yml": json.dumps(configuration(settings), indent=1),
         "create_database.py": CREATE_DATABASE,
     }
     return [
-        *_rights(),
+        *_rbac(),
         {"apiVersion": "v1", "kind": "Secret", "metadata": _meta(NAME), "stringData": {**passwords, "uri": uri}},
         {"apiVersion": "v1", "kind": "ConfigMap", "metadata": _meta(f"{NAME}-files"), "data": files},
         # No selector: Patroni itself writes the Endpoints of this name.

@@ -25,7 +25,7 @@ class Final:
 def check(ops: Sequence[Op], final: Final, *, stale_allowed: Sequence[register.Span] = (), behind: int = 0) -> Verdict:
     """Every check of every workload.
 
-    `behind`: nanoseconds by which a read may be old. Then the register alone is judged against real time.
+    `behind` is the allowed staleness in nanoseconds. If it is set, only the register is checked against real time.
     """
     verdict = bank.check(ops, final.bank) + register.check(ops, stale_allowed=stale_allowed, behind=behind)
     if behind:

@@ -1,4 +1,4 @@
-"""Transactions that append to lists and read them: what was read gives away the order in which all happened.
+"""Check list-append transactions, whose reads reveal the order of the writes.
 
 An element is appended once, so a list names its writers in order. From that follow the dependencies among transactions:
 one installed the next version (ww), read a version (wr), or read what was replaced (rw); "ended before the other began"
@@ -18,12 +18,12 @@ from bench.history.ops import Op, Verdict, Violation
 
 Element = tuple[str, int]
 Edges = dict[int, set[int]]
-SHOWN = 10  # violations of one rule; more say nothing new
+SHOWN = 10  # violations reported per rule
 
 
 @dataclass(slots=True)
-class _Work:
-    """The history taken apart."""
+class _Analysis:
+    """The indexed history, and the violations found so far."""
 
     workload: str
     txns: dict[int, Op]
@@ -33,7 +33,7 @@ class _Work:
     found: list[Violation] = field(default_factory=list)
     counts: dict[str, int] = field(default_factory=dict)
 
-    def say(self, rule: str, text: str, *ops: int) -> None:
+    def report(self, rule: str, text: str, *ops: int) -> None:
         self.counts[rule] = self.counts.get(rule, 0) + 1
         if self.counts[rule] <= SHOWN:
             self.found.append(Violation(self.workload, rule, text, ops))
@@ -53,83 +53,90 @@ def check(
     PostgreSQL gives snapshot isolation and cycles of several rw are allowed. `stale_allowed`: spans of boot time in
     which a deposed primary may answer; cycles against real time are not judged there.
     """
-    work = _Work(workload, {op.id: op for op in ops if op.workload == workload and op.kind == "txn"})
-    _take_apart(work)
-    lost = _elements(work, final)
-    order = _orders(work, final)
-    ww, wr, rw = _dependencies(work, order)
-    _cycles(work, ww, wr, rw, serializable=serializable, allowed=stale_allowed)
-    return Verdict(tuple(work.found), lost, {"txns": len(work.txns)})
+    analysis = _Analysis(workload, {op.id: op for op in ops if op.workload == workload and op.kind == "txn"})
+    _index_history(analysis)
+    lost = _elements(analysis, final)
+    order = _orders(analysis, final)
+    ww, wr, rw = _dependencies(analysis, order)
+    _cycles(analysis, ww, wr, rw, serializable=serializable, allowed=stale_allowed)
+    return Verdict(tuple(analysis.found), lost, {"txns": len(analysis.txns)})
 
 
-def _take_apart(work: _Work) -> None:
-    for op in work.txns.values():
+def _index_history(analysis: _Analysis) -> None:
+    for op in analysis.txns.values():
         own: dict[str, list[int]] = {}
         seen: dict[str, list[int]] = {}
         for what, name, value in op.value:
             if what == "a":
                 own.setdefault(name, []).append(value)
-                work.writer[name, value] = op.id
-                work.last[op.id, name] = value
+                analysis.writer[name, value] = op.id
+                analysis.last[op.id, name] = value
             elif op.ok:
                 mine = own.get(name, [])
                 before = list(value[: len(value) - len(mine)])
                 if list(value[len(before) :]) != mine or seen.setdefault(name, before) != before:
-                    work.say("internal", f"list {name}: {value} does not fit what the transaction did before", op.id)
-        work.reads += [(op.id, name, before) for name, before in seen.items()]
+                    analysis.report(
+                        "internal", f"list {name}: {value} does not fit what the transaction did before", op.id
+                    )
+        analysis.reads += [(op.id, name, before) for name, before in seen.items()]
 
 
-def _elements(work: _Work, final: Mapping[str, Sequence[int]]) -> int:
-    """Elements that are missing, refused, foreign, doubled, or of the middle of a transaction. How many are lost."""
+def _elements(analysis: _Analysis, final: Mapping[str, Sequence[int]]) -> int:
+    """Report lost, aborted, unexpected, duplicate and intermediate elements. Return the number of lost ones."""
     lost = 0
-    there = {(name, value) for name, values in final.items() for value in values}
-    for (name, value), writer in work.writer.items():
-        if work.txns[writer].ok and (name, value) not in there:
+    present = {(name, value) for name, values in final.items() for value in values}
+    for (name, value), writer in analysis.writer.items():
+        if analysis.txns[writer].ok and (name, value) not in present:
             lost += 1
-            work.say("lost", f"list {name}: {value} was acknowledged and is gone", writer)
-    everywhere: list[tuple[int | None, str, Sequence[int]]] = [*work.reads, *((None, n, v) for n, v in final.items())]
+            analysis.report("lost", f"list {name}: {value} was acknowledged and is gone", writer)
+    everywhere: list[tuple[int | None, str, Sequence[int]]] = [
+        *analysis.reads,
+        *((None, n, v) for n, v in final.items()),
+    ]
     for reader, name, values in everywhere:
         ops = () if reader is None else (reader,)
         if len(set(values)) != len(values):
-            work.say("duplicate", f"list {name} has an element twice: {list(values)[-SHOWN:]}", *ops)
+            analysis.report("duplicate", f"list {name} has an element twice: {list(values)[-SHOWN:]}", *ops)
         for value in values:
-            writer_of = work.writer.get((name, value))
+            writer_of = analysis.writer.get((name, value))
             if writer_of is None:
-                work.say("unexpected", f"list {name}: nobody wrote {value}", *ops)
-            elif work.txns[writer_of].outcome == "fail":
-                work.say("G1a", f"list {name}: {value} was read, and its transaction was refused", writer_of, *ops)
+                analysis.report("unexpected", f"list {name}: no client wrote {value}", *ops)
+            elif analysis.txns[writer_of].outcome == "fail":
+                analysis.report(
+                    "G1a", f"list {name}: {value} was read, and its transaction was refused", writer_of, *ops
+                )
         if reader is not None and values:
-            writer_of = work.writer.get((name, values[-1]))
-            if writer_of not in (None, reader) and work.last[writer_of, name] != values[-1]:
-                work.say("G1b", f"list {name}: {values[-1]} is the middle of its transaction", writer_of, reader)
+            writer_of = analysis.writer.get((name, values[-1]))
+            if writer_of not in (None, reader) and analysis.last[writer_of, name] != values[-1]:
+                analysis.report("G1b", f"list {name}: {values[-1]} is the middle of its transaction", writer_of, reader)
     return lost
 
 
-def _orders(work: _Work, final: Mapping[str, Sequence[int]]) -> dict[str, list[int]]:
-    """The versions of each list: the longest that was seen. What is no beginning of it is a violation, and left out."""
+def _orders(analysis: _Analysis, final: Mapping[str, Sequence[int]]) -> dict[str, list[int]]:
+    """Return the longest observed version of each list. Report and drop reads that are not a prefix of it."""
     order = {name: list(values) for name, values in final.items()}
-    for _, name, values in work.reads:
+    for _, name, values in analysis.reads:
         if len(values) > len(order.get(name, [])):
             order[name] = list(values)
     kept = []
-    for reader, name, values in work.reads:
+    for reader, name, values in analysis.reads:
         if order.get(name, [])[: len(values)] == values:
             kept.append((reader, name, values))
         else:
-            work.say("order", f"list {name}: {values[-SHOWN:]} is no beginning of what was seen later", reader)
+            analysis.report("order", f"list {name}: {values[-SHOWN:]} is not a prefix of what was seen later", reader)
     for name, end in final.items():
         if order[name][: len(end)] != list(end):
-            work.say("order", f"list {name}: the end, {list(end)[-SHOWN:]}, is no beginning of what was read")
+            analysis.report("order", f"list {name}: the end, {list(end)[-SHOWN:]}, is not a prefix of what was read")
         elif len(order[name]) > len(end):
             gone = order[name][len(end) :]
-            work.say(
-                "undone", f"list {name}: {gone[:SHOWN]} were read and are gone", work.writer.get((name, gone[0]), 0)
+            analysis.report(
+                "undone", f"list {name}: {gone[:SHOWN]} were read and are gone", analysis.writer.get((name, gone[0]), 0)
             )
-    work.reads = kept
+    analysis.reads = kept
     return order
 
 
-def _dependencies(work: _Work, order: Mapping[str, list[int]]) -> tuple[Edges, Edges, Edges]:
+def _dependencies(analysis: _Analysis, order: Mapping[str, list[int]]) -> tuple[Edges, Edges, Edges]:
     ww: Edges = {}
     wr: Edges = {}
     rw: Edges = {}
@@ -139,22 +146,22 @@ def _dependencies(work: _Work, order: Mapping[str, list[int]]) -> tuple[Edges, E
             edges.setdefault(a, set()).add(b)
 
     for name, values in order.items():
-        writers = [work.writer.get((name, v)) for v in values]
+        writers = [analysis.writer.get((name, v)) for v in values]
         for before, after in itertools.pairwise(writers):
             edge(ww, before, after)
-    for reader, name, values in work.reads:
+    for reader, name, values in analysis.reads:
         versions = order.get(name, [])
         if values:
-            edge(wr, work.writer.get((name, values[-1])), reader)
+            edge(wr, analysis.writer.get((name, values[-1])), reader)
         following = next(
-            (w for v in versions[len(values) :] if (w := work.writer.get((name, v))) not in (None, reader)), None
+            (w for v in versions[len(values) :] if (w := analysis.writer.get((name, v))) not in (None, reader)), None
         )
         edge(rw, reader, following)
     return ww, wr, rw
 
 
 def _real_time(txns: Iterable[Op]) -> Edges:
-    """Who was over before whom began, by way of instants (negative numbers), so that it stays linear."""
+    """Return the real-time edges. They pass through time nodes (negative IDs) to keep the graph's size linear."""
     ended = sorted((op.ended, op.id) for op in txns if op.ok and op.ended is not None)
     edges: Edges = {}
     position = -1
@@ -172,17 +179,19 @@ def _real_time(txns: Iterable[Op]) -> Edges:
 
 
 def _cycles(
-    work: _Work, ww: Edges, wr: Edges, rw: Edges, *, serializable: bool, allowed: Sequence[tuple[int, int]]
+    analysis: _Analysis, ww: Edges, wr: Edges, rw: Edges, *, serializable: bool, allowed: Sequence[tuple[int, int]]
 ) -> None:
-    stale = {op.id for op in work.txns.values() if op.ended is not None and any(a <= op.ended <= b for a, b in allowed)}
-    rt = _real_time([op for op in work.txns.values() if op.id not in stale])
+    stale = {
+        op.id for op in analysis.txns.values() if op.ended is not None and any(a <= op.ended <= b for a, b in allowed)
+    }
+    rt = _real_time([op for op in analysis.txns.values() if op.id not in stale])
     reported: set[frozenset[int]] = set()
 
     def report(rule: str, cycle: Sequence[int]) -> None:
         members = frozenset(n for n in cycle if n > 0)
         if members not in reported:
             reported.add(members)
-            work.say(rule, "cycle " + " → ".join(_name(n) for n in cycle if n > 0), *sorted(members))
+            analysis.report(rule, "cycle " + " → ".join(_name(n) for n in cycle if n > 0), *sorted(members))
 
     for rule, graph in (("G0", ww), ("G1c", union(ww, wr)), ("G1c-realtime", union(ww, wr, rt))):
         for group in components(graph):
@@ -193,9 +202,9 @@ def _cycles(
         inside = within(base, group)
         for reader in group:
             for writer in rw.get(reader, set()) & set(group):
-                if (back := path(inside, writer, reader)) is not None:
-                    real = any(n < 0 for n in back)
-                    report("G-single-realtime" if real else "G-single", [reader, *back])
+                if (return_path := path(inside, writer, reader)) is not None:
+                    real = any(n < 0 for n in return_path)
+                    report("G-single-realtime" if real else "G-single", [reader, *return_path])
     if serializable:
         for group in components(union(ww, wr, rw)):
             cycle = path(within(union(ww, wr, rw), group), group[0], group[0]) or group

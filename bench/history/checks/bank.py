@@ -17,7 +17,7 @@ WORKLOAD = "bank"
 
 @dataclass(frozen=True, slots=True)
 class Final:
-    """What is there at the end. `ledger`: (transfer, from, to, amount), written in the transfer's own transaction."""
+    """The final state. `ledger`: (transfer, from, to, amount), written in the transfer's own transaction."""
 
     balances: Mapping[int, int]
     ledger: Sequence[tuple[int, int, int, int]]
@@ -33,7 +33,7 @@ def check(ops: Sequence[Op], final: Final) -> Verdict:
                 text = f"a read shows {len(balances)} accounts, sum {sum(balances)}, least {min(balances, default=0)}"
                 violations.append(Violation(WORKLOAD, "sum", text, (op.id,)))
     violations += _final(final)
-    # As a set: each transfer is in the ledger exactly if it was acknowledged, or may be if nobody knows.
+    # Check the ledger as a set: acknowledged transfers must be present, and indeterminate ones may be.
     adds = [_as_add(op) for op in ops if op.workload == WORKLOAD and op.kind == "transfer"]
     return Verdict(tuple(violations)) + sets.check(adds, [entry[0] for entry in final.ledger], workload=WORKLOAD)
 

@@ -1,4 +1,4 @@
-"""Cycles among transactions. Tarjan's algorithm finds the groups in which everybody reaches everybody."""
+"""Find dependency cycles among transactions with Tarjan's strongly connected components algorithm."""
 
 from __future__ import annotations
 
@@ -15,26 +15,26 @@ def components(graph: Graph[N]) -> list[list[N]]:
     index: dict[N, int] = {}
     low: dict[N, int] = {}
     stack: list[N] = []
-    held: set[N] = set()
+    on_stack: set[N] = set()
     found: list[list[N]] = []
     for root in graph:
         if root in index:
             continue
-        # Without recursion: a history is longer than Python's stack. Each entry is a node and its edges still to go.
+        # Iterative, because a history would overflow Python's stack. Each entry is a node and its unvisited edges.
         work = [(root, iter(graph[root]))]
         index[root] = low[root] = len(index)
         stack.append(root)
-        held.add(root)
+        on_stack.add(root)
         while work:
             node, edges = work[-1]
             for target in edges:
                 if target not in index:
                     index[target] = low[target] = len(index)
                     stack.append(target)
-                    held.add(target)
+                    on_stack.add(target)
                     work.append((target, iter(graph.get(target, frozenset()))))
                     break
-                if target in held:
+                if target in on_stack:
                     low[node] = min(low[node], index[target])
             else:
                 work.pop()
@@ -44,7 +44,7 @@ def components(graph: Graph[N]) -> list[list[N]]:
                     group = []
                     while True:
                         member = stack.pop()
-                        held.discard(member)
+                        on_stack.discard(member)
                         group.append(member)
                         if member == node:
                             break
@@ -55,29 +55,29 @@ def components(graph: Graph[N]) -> list[list[N]]:
 
 def path(graph: Graph[N], start: N, end: N) -> list[N] | None:
     """A shortest path of at least one edge, both ends included; None when there is none."""
-    came: dict[N, N] = {}
+    predecessor: dict[N, N] = {}
     todo = deque([start])
     while todo:
         node = todo.popleft()
         for target in graph.get(node, frozenset()):
             if target == end:
-                back = [end, node]
-                while back[-1] != start:
-                    back.append(came[back[-1]])
-                return back[::-1]
-            if target not in came and target != start:
-                came[target] = node
+                reversed_path = [end, node]
+                while reversed_path[-1] != start:
+                    reversed_path.append(predecessor[reversed_path[-1]])
+                return reversed_path[::-1]
+            if target not in predecessor and target != start:
+                predecessor[target] = node
                 todo.append(target)
     return None
 
 
 def union(*graphs: Graph[N]) -> dict[N, set[N]]:
     """All edges of all graphs."""
-    whole: dict[N, set[N]] = {}
+    merged: dict[N, set[N]] = {}
     for graph in graphs:
         for node, targets in graph.items():
-            whole.setdefault(node, set()).update(targets)
-    return whole
+            merged.setdefault(node, set()).update(targets)
+    return merged
 
 
 def within(graph: Graph[N], nodes: Iterable[N]) -> dict[N, set[N]]:

@@ -1,9 +1,9 @@
 """Strict reads: no read may miss a write that was acknowledged before the read began.
 
-Each register has one writer, which writes 1, 2, 3 …; so of two values the larger is the newer, and every rule is a
-comparison of numbers and stamps. There is one exception: a write that its writer gave up goes on in the server, and may
-take effect after a later one that was acknowledged. (PostgreSQL's queue for a row is not first come, first served:
-tests/postgres/dev/test_history_load.py shows it.) So such a value may come late, and once.
+Each register has one writer, which writes 1, 2, 3 …, so the larger value is the newer and every rule compares numbers
+and timestamps. There is one exception: a write that the client abandoned continues in the server, and may take effect
+after a later, acknowledged one. (PostgreSQL's row lock queue is not FIFO, as tests/postgres/dev/test_history_load.py
+shows.) Such a value may therefore appear late, but only once.
 """
 
 from __future__ import annotations
@@ -25,21 +25,23 @@ def check(ops: Sequence[Op], *, stale_allowed: Sequence[Span] = (), behind: int 
     that has just resumed, forged resets). Stale reads that ended in one are counted and not judged.
     `behind`: nanoseconds by which every read may be old (`reads: bounded`).
     """
-    mine = [op for op in ops if op.workload == WORKLOAD]
+    register_ops = [op for op in ops if op.workload == WORKLOAD]
     verdict = Verdict()
-    for register in sorted({op.value[0] for op in mine}):
-        verdict += _one(register, [op for op in mine if op.value[0] == register], stale_allowed, behind)
+    for register in sorted({op.value[0] for op in register_ops}):
+        verdict += _check_register(
+            register, [op for op in register_ops if op.value[0] == register], stale_allowed, behind
+        )
     return verdict
 
 
-def _one(register: int, ops: Sequence[Op], allowed: Sequence[Span], behind: int) -> Verdict:
+def _check_register(register: int, ops: Sequence[Op], allowed: Sequence[Span], behind: int) -> Verdict:
     writes = [op for op in ops if op.kind == "write"]
     reads = [op for op in ops if op.kind == "read" and op.ok]
     begun = _Highest((op.invoked, op.value[1]) for op in writes if op.outcome != "fail")
     acknowledged = _Highest((op.ended, op.value[1]) for op in writes if op.ok and op.ended is not None)
     shown = _Highest((op.ended, op.value[1]) for op in reads if op.ended is not None)
     refused = {op.value[1] for op in writes if op.outcome == "fail"}
-    late = _Late(writes, reads)
+    late = _LateWrites(writes, reads)
     violations = []
     tolerated = 0
     stale = 0
@@ -53,7 +55,7 @@ def _one(register: int, ops: Sequence[Op], allowed: Sequence[Span], behind: int)
         problem = None
         if value > ceiling or value in refused:
             problem = ("from-nowhere", f"{value} was not written by then, or refused")
-        elif value < max(floor, seen) and late.may_come(value, op.invoked):
+        elif value < max(floor, seen) and late.may_appear(value, op.invoked):
             continue
         elif value < floor:
             problem = ("stale", f"{value} was read, {floor} was acknowledged before")
@@ -67,8 +69,8 @@ def _one(register: int, ops: Sequence[Op], allowed: Sequence[Span], behind: int)
     return Verdict(tuple(violations), 0, {"stale": stale, "stale-allowed": tolerated})
 
 
-class _Late:
-    """Which values may come after newer ones: of writes whose outcome is unknown, until they were seen and replaced."""
+class _LateWrites:
+    """Tracks indeterminate writes, which may appear after newer values until they have been read and overwritten."""
 
     def __init__(self, writes: Sequence[Op], reads: Sequence[Op]) -> None:
         self._unknown = {op.value[1] for op in writes if op.outcome == "info"}
@@ -79,8 +81,8 @@ class _Late:
             self._shown[value] = min(ended, self._shown.get(value, ended))
         self._newer = [op for op in (*writes, *reads) if op.ok and op.ended is not None]
 
-    def may_come(self, value: int, instant: int) -> bool:
-        """To a read that begins then: nothing that began after `value` was seen had replaced it by then."""
+    def may_appear(self, value: int, instant: int) -> bool:
+        """Return whether a read that starts at `instant` may see `value`: it was not overwritten since first seen."""
         if value not in self._unknown:
             return False
         newer = [op.invoked for op in self._newer if op.value[1] > value and (op.ended or 0) < instant]
@@ -88,7 +90,7 @@ class _Late:
 
 
 class _Highest:
-    """The highest value among those whose instant is before another one."""
+    """Looks up the highest value recorded before a given time."""
 
     def __init__(self, pairs: Iterable[tuple[int, int]]) -> None:
         ordered = sorted(pairs)
@@ -96,6 +98,6 @@ class _Highest:
         self._highest = list(itertools.accumulate((value for _, value in ordered), max))
 
     def before(self, instant: int) -> int:
-        """0, which every register begins with, when there is none."""
+        """Return the highest value before `instant`, or 0, the initial value of a register."""
         index = bisect.bisect_left(self._at, instant)
         return self._highest[index - 1] if index else 0

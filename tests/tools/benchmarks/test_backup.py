@@ -1,4 +1,4 @@
-"""The figures of bench/backup.py: which way each ratio goes, and what a run counts."""
+"""The results of bench/backup.py: the direction of each ratio, and what a run measures."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ def run(seconds: float, stored: int = 100) -> Run:
     return Run("x", seconds, seconds, 1 << 20, stored)
 
 
-def test_speed_is_above_one_where_ours_is_faster_and_size_below_where_ours_is_smaller() -> None:
+def test_speed_ratio_above_one_and_size_ratio_below_one_favour_matriarch() -> None:
     found = physical_figures(
         {
             OURS: (run(2, 90), run(4)),
@@ -45,19 +45,19 @@ def test_speed_is_above_one_where_ours_is_faster_and_size_below_where_ours_is_sm
     }
 
 
-def test_ratios_of_a_restore_onto_what_is_there() -> None:
-    four = {"full": run(8), "reuse": run(2), "their full": run(9), "their delta": run(3)}
-    assert ratios("newest", four) == {
+def test_delta_restore_ratios() -> None:
+    runs = {"full": run(8), "reuse": run(2), "their full": run(9), "their delta": run(3)}
+    assert ratios("newest", runs) == {
         "reuse_vs_full_newest": 4.0,
         "their_delta_vs_full_newest": 3.0,
         "reuse_vs_pgbackrest_delta_newest": 1.5,
     }
 
 
-def test_ratios_of_increments() -> None:
+def test_incremental_backup_ratios() -> None:
     full = {"ours": run(8, 100), "their-gz": run(9, 200), "their-zst": run(9, 100)}
-    some = {"ours": run(2, 5), "their-gz": run(8, 180), "their-zst": run(1, 10)}
-    assert incremental_peers.figures(full, some) == {
+    increments = {"ours": run(2, 5), "their-gz": run(8, 180), "their-zst": run(1, 10)}
+    assert incremental_peers.figures(full, increments) == {
         "full_vs_pgbackrest_blocks": 1.12,
         "incremental_vs_pgbackrest": 4.0,
         "incremental_vs_pgbackrest_zstd": 0.5,
@@ -67,21 +67,21 @@ def test_ratios_of_increments() -> None:
         "pgbackrest_zstd_incremental_size_vs_full": 0.1,
     }
     with pytest.raises(DevError, match="that is a full one"):
-        incremental_peers.figures(full, {**some, "ours": run(2, 90)})
+        incremental_peers.figures(full, {**increments, "ours": run(2, 90)})
 
 
-def test_a_backup_that_left_the_data_out_is_no_fast_one() -> None:
+def test_implausibly_small_backup_is_rejected() -> None:
     with pytest.raises(DevError, match="can't be all"):
         logical_figures(run(1, 20), run(1), run(1, 100))
 
 
-def test_of_several_rounds_the_median_counts_and_the_highest_memory() -> None:
+def test_rounds_combine_to_median_time_and_peak_memory() -> None:
     runs = [Run("x", s, c, p, 7) for s, c, p in ((9.0, 1.0, 5), (2.0, 8.0, 30), (3.0, 2.0, 4))]
     assert middle(runs) == Run("x", 3.0, 2.0, 30, 7)
 
 
 class Bed:
-    """In place of the servers and programs: ours is twice as fast."""
+    """Fakes the servers and programs. Matriarch is twice as fast as pgBackRest."""
 
     level = 1
 
@@ -105,19 +105,19 @@ class Bed:
 
 
 @pytest.mark.parametrize("how", [DevError("no barman here"), SystemExit("barman failed with 3")])
-def test_a_peer_that_fails_takes_no_finished_figure_with_it(
+def test_failing_peer_does_not_discard_other_results(
     how: BaseException, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def fails(_: object) -> Run:
         raise how
 
     @contextlib.contextmanager
-    def nothing(*_: object, **__: object) -> Iterator[Any]:
+    def empty_context(*_: object, **__: object) -> Iterator[Any]:
         yield None
 
     monkeypatch.setattr(backup, "need_privileges", lambda _: None)
-    monkeypatch.setattr(backup, "s3", SimpleNamespace(temporary=nothing))
-    monkeypatch.setattr(backup, "server", nothing)
+    monkeypatch.setattr(backup, "s3", SimpleNamespace(temporary=empty_context))
+    monkeypatch.setattr(backup, "server", empty_context)
     monkeypatch.setattr(backup, "files_in", lambda _: 1 << 20)
     monkeypatch.setattr(backup, "Bed", Bed)
     monkeypatch.setattr(backup, "barman", SimpleNamespace(physical=fails))
@@ -130,19 +130,19 @@ def test_a_peer_that_fails_takes_no_finished_figure_with_it(
         signal.signal(signal.SIGTERM, before)
     *table, last = capsys.readouterr().out.splitlines()
     assert len([row for row in table if row.startswith("| x |")]) == 9
-    told = json.loads(last)
-    assert (told["physical_vs_pgbackrest"], told["failed"]["barman"]) == (2.0, str(how))
-    assert told["theirs_segments_per_s"] == 7.0, "what comes after it is measured all the same"
-    assert told["logical_vs_pgdump_alone"] is None
-    assert "all of the data" in told["failed"]["logical"]
+    result = json.loads(last)
+    assert (result["physical_vs_pgbackrest"], result["failed"]["barman"]) == (2.0, str(how))
+    assert result["theirs_segments_per_s"] == 7.0, "later parts must still run"
+    assert result["logical_vs_pgdump_alone"] is None
+    assert "all of the data" in result["failed"]["logical"]
 
 
 @pytest.mark.parametrize(("parts", "gigabytes"), [(["incremental"], 0.5), (["physical", "barman", "incremental"], 2.0)])
-def test_increments_are_of_a_server_of_their_own_size(
+def test_incremental_rates_use_the_size_of_their_own_server(
     parts: list[str], gigabytes: float, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     @contextlib.contextmanager
-    def nothing(*_: object, **__: object) -> Iterator[Any]:
+    def empty_context(*_: object, **__: object) -> Iterator[Any]:
         yield None
 
     def increments(*_: object) -> Iterator[tuple[int, list[Run], dict[str, float]]]:
@@ -150,8 +150,8 @@ def test_increments_are_of_a_server_of_their_own_size(
         yield 500_000_000, [Run("chain", 1.0, 1.0, 0)], {"incremental_restore_vs_pgbackrest": 2.0}
 
     monkeypatch.setattr(backup, "need_privileges", lambda _: None)
-    monkeypatch.setattr(backup, "s3", SimpleNamespace(temporary=nothing))
-    monkeypatch.setattr(backup, "server", nothing)
+    monkeypatch.setattr(backup, "s3", SimpleNamespace(temporary=empty_context))
+    monkeypatch.setattr(backup, "server", empty_context)
     monkeypatch.setattr(backup, "warm", lambda *_: None)
     monkeypatch.setattr(backup, "files_in", lambda _: 2_000_000_000)
     monkeypatch.setattr(backup, "Bed", Bed)
@@ -164,14 +164,14 @@ def test_increments_are_of_a_server_of_their_own_size(
         signal.signal(signal.SIGTERM, before)
     *table, last = capsys.readouterr().out.splitlines()
     assert [row.split("|")[3].strip() for row in table if row.startswith(("| increment |", "| chain |"))] == ["500"] * 2
-    told = json.loads(last)
-    assert (told["incremental_vs_pgbackrest"], told["incremental_restore_vs_pgbackrest"]) == (3.0, 2.0)
-    assert told["gigabytes"] == gigabytes
+    result = json.loads(last)
+    assert (result["incremental_vs_pgbackrest"], result["incremental_restore_vs_pgbackrest"]) == (3.0, 2.0)
+    assert result["gigabytes"] == gigabytes
     if "barman" in parts:
-        assert (told["physical_vs_barman"], told["restore_vs_barman"]) == (10.0, 3.0)
+        assert (result["physical_vs_barman"], result["restore_vs_barman"]) == (10.0, 3.0)
 
 
-def test_a_program_is_timed_without_what_started_it(capsys: pytest.CaptureFixture[str]) -> None:
+def test_peak_memory_excludes_the_parent_process(capsys: pytest.CaptureFixture[str]) -> None:
     ballast = bytearray(b"x") * (100 << 20)
     small = timed("small", ["true"], {})
     assert small.peak < 40 << 20 < len(ballast)
@@ -180,6 +180,6 @@ def test_a_program_is_timed_without_what_started_it(capsys: pytest.CaptureFixtur
     assert "big: " in capsys.readouterr().err
 
 
-def test_a_program_that_fails_ends_the_measurement() -> None:
+def test_failing_program_aborts_the_measurement() -> None:
     with pytest.raises(SystemExit, match="failed with 3"):
         timed("x", ["sh", "-c", "exit 3"])

@@ -1,4 +1,4 @@
-"""What the benches' command lines share: nothing that was measured is lost when something ends them early."""
+"""The benchmarks' shared command-line support: argument types, and aborting without losing results."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from dev.host import DevError
 
 
 @pytest.fixture(autouse=True)
-def _handler() -> Iterator[None]:
+def _restore_sigterm_handler() -> Iterator[None]:
     before = signal.getsignal(signal.SIGTERM)
     yield
     signal.signal(signal.SIGTERM, before)
@@ -33,25 +33,25 @@ def _handler() -> Iterator[None]:
         (KeyError("x"), 1, "KeyError: 'x'"),
     ],
 )
-def test_what_ends_a_measurement_is_told(
+def test_abort_is_reported_with_its_cause_and_exit_code(
     error: BaseException, code: int, text: str, capsys: pytest.CaptureFixture[str]
 ) -> None:
     with Ended("bench") as ended:
         raise error
     assert (ended.code, ended.why) == (code, {"error": text})
-    told = capsys.readouterr()
-    assert told.out == ""
-    assert told.err.endswith(f"bench: {text}\n")
-    assert ("Traceback" in told.err) is isinstance(error, KeyError)
+    captured = capsys.readouterr()
+    assert captured.out == ""
+    assert captured.err.endswith(f"bench: {text}\n")
+    assert ("Traceback" in captured.err) is isinstance(error, KeyError)
 
 
-def test_a_measurement_that_ends_by_itself_has_no_error() -> None:
+def test_completed_measurement_has_no_error() -> None:
     with Ended("bench") as ended:
         pass
     assert (ended.code, ended.why) == (0, {})
 
 
-def test_a_second_kill_does_not_end_what_heals_after_the_first() -> None:
+def test_second_sigterm_does_not_interrupt_cleanup() -> None:
     healed = []
     with Ended("bench") as ended:
         try:
@@ -69,7 +69,7 @@ import os, pty, signal, sys, time
 from pathlib import Path
 from bench.common.commandline import Ended
 
-signal.signal(signal.SIGHUP, signal.SIG_DFL)  # under nohup it is ignored, and so in all that begins there
+signal.signal(signal.SIGHUP, signal.SIG_DFL)  # under nohup it is ignored, also by child processes
 pid, terminal = pty.fork()
 if pid:
     os.read(terminal, 100)
@@ -78,9 +78,9 @@ if pid:
     sys.exit()
 with Ended("bench") as ended:
     try:
-        print("struck", flush=True)
+        print("started", flush=True)
         while True:
-            time.sleep(0.1)  # a signal just before a long sleep would be heard after it
+            time.sleep(0.1)  # a signal just before a long sleep would be handled after it
     finally:
         print("healing", flush=True)
         print("healing", file=sys.stderr, flush=True)
@@ -89,7 +89,7 @@ Path(sys.argv[1]).write_text(f"healed, {ended.why['error']}")
 """
 
 
-def test_what_was_broken_is_healed_when_the_terminal_is_gone(tmp_path: Path) -> None:
+def test_cleanup_runs_after_the_terminal_closes(tmp_path: Path) -> None:
     done = tmp_path / "done"
     subprocess.run([sys.executable, "-c", LOSES_ITS_TERMINAL, done], check=True, timeout=60)
     assert done.read_text() == "healed, ended by SIGHUP"
@@ -101,7 +101,7 @@ def test_a_count_is_at_least_one() -> None:
         positive("0")
 
 
-def test_a_relative_path_begins_where_the_bench_was_called(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+def test_relative_path_resolves_against_the_callers_directory(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     monkeypatch.delenv(CALLED_FROM, raising=False)
     assert place("out.jsonl") == Path.cwd() / "out.jsonl"
     monkeypatch.setenv(CALLED_FROM, str(tmp_path))

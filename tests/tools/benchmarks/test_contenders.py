@@ -1,4 +1,4 @@
-"""A bench goes on where a killed one left the demo's Kubernetes broken, and leaves alone what never came up."""
+"""A benchmark repairs a Kubernetes that a killed run left broken, but not one that never finished starting."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 
 @pytest.mark.parametrize("given", [None, "demo", "mine"])
 @pytest.mark.parametrize("complete", [True, False])
-def test_what_a_killed_run_broke_is_healed_before_it_is_judged(
+def test_leftover_faults_are_removed_before_the_health_check(
     given: str | None, complete: bool, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     name = given or "demo"

@@ -1,4 +1,4 @@
-"""Benches that something ends early print what they measured until then, and say what it was."""
+"""An aborted benchmark prints its partial results and the cause."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from typing import Any
 import pytest
 
 from bench.availability import false_failovers
-from bench.availability.false_failovers import Reign
+from bench.availability.false_failovers import Leadership
 from bench.backups import incremental
 from bench.cluster import creation, throughput
 from bench.common.timed import Run
@@ -24,40 +24,44 @@ from dev.host import DevError
 
 
 @pytest.fixture(autouse=True)
-def _handler() -> Iterator[None]:
+def _restore_sigterm_handler() -> Iterator[None]:
     before = signal.getsignal(signal.SIGTERM)
     yield
     signal.signal(signal.SIGTERM, before)
 
 
-def last(capsys: pytest.CaptureFixture[str]) -> dict[str, Any]:
-    told: dict[str, Any] = json.loads(capsys.readouterr().out.splitlines()[-1])
-    return told
+def last_json_line(capsys: pytest.CaptureFixture[str]) -> dict[str, Any]:
+    result: dict[str, Any] = json.loads(capsys.readouterr().out.splitlines()[-1])
+    return result
 
 
-def test_throughput_keeps_the_pairs(capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch) -> None:
+def test_aborted_throughput_run_reports_completed_pairs(
+    capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
     def run(_: object, pairs: list[tuple[float, float]]) -> None:
         pairs += [(90.0, 100.0), (80.0, 100.0)]
-        raise DevError("pgbench said no tps")
+        raise DevError("pgbench reported no tps")
 
     monkeypatch.setattr(throughput, "run", run)
     assert throughput.main([]) == 1
-    told = last(capsys)
-    assert (told["pairs"], told["median_ratio"], told["error"]) == (2, 0.85, "pgbench said no tps")
+    result = last_json_line(capsys)
+    assert (result["pairs"], result["median_ratio"], result["error"]) == (2, 0.85, "pgbench reported no tps")
 
 
-def test_throughput_without_a_pair(capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch) -> None:
+def test_throughput_run_without_pairs_reports_the_error(
+    capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
     def none(_: object) -> None:
         raise DevError("no Kubernetes")
 
     monkeypatch.setattr(throughput, "kubernetes", none)
     assert throughput.main([]) == 1
-    told = last(capsys)
-    assert (told["pairs"], told["error"]) == (0, "no Kubernetes")
+    result = last_json_line(capsys)
+    assert (result["pairs"], result["error"]) == (0, "no Kubernetes")
 
 
 class Writer:
-    """In place of the outside client."""
+    """Fakes the external write client."""
 
     def __init__(self, *_: object) -> None:
         self.stopped = False
@@ -80,12 +84,14 @@ class Writer:
         return Figures(Gap(1.5, begun, open_end=False), 1.5, 0.0, 700, 1, 2, (), {"x": 1})
 
 
-def test_a_steady_run_that_is_killed_tells_what_it_saw(
+def test_terminated_false_failover_run_reports_partial_results(
     capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    def watch(_: object, __: object, beside: false_failovers.Beside, seen: list[Reign], **___: object) -> None:
-        seen.append(Reign("b", 8))
-        beside.tps.append(99.6)
+    def watch(
+        _: object, __: object, background: false_failovers.BackgroundLoad, seen: list[Leadership], **___: object
+    ) -> None:
+        seen.append(Leadership("b", 8))
+        background.tps.append(99.6)
         os.kill(os.getpid(), signal.SIGTERM)
 
     cluster = SimpleNamespace(
@@ -98,23 +104,23 @@ def test_a_steady_run_that_is_killed_tells_what_it_saw(
     cluster.kubectl.apply = cluster.kubectl.delete = lambda *_, **__: None
     ours = SimpleNamespace(prepare=lambda: None, cluster=cluster, images={"postgres": "i"})
     monkeypatch.setattr(false_failovers, "kubernetes", lambda _: None)
-    monkeypatch.setattr(false_failovers, "Backed", lambda *_: ours)
+    monkeypatch.setattr(false_failovers, "ClusterWithStore", lambda *_: ours)
     monkeypatch.setattr(false_failovers, "wait", lambda *_, **__: None)
     monkeypatch.setattr(false_failovers, "Pgbench", lambda *_: SimpleNamespace(prepare=lambda _: None))
     monkeypatch.setattr(false_failovers, "Load", Writer)
-    monkeypatch.setattr(false_failovers, "reign", lambda _: Reign("a", 7))
+    monkeypatch.setattr(false_failovers, "read_leadership", lambda _: Leadership("a", 7))
     monkeypatch.setattr(false_failovers, "watch", watch)
-    monkeypatch.setattr(false_failovers.Beside, "transactions", lambda _: None)
-    monkeypatch.setattr(false_failovers.Beside, "back_up", lambda _: None)
+    monkeypatch.setattr(false_failovers.BackgroundLoad, "transactions", lambda _: None)
+    monkeypatch.setattr(false_failovers.BackgroundLoad, "back_up", lambda _: None)
     assert false_failovers.main(["--burn", "0"]) == 143
-    told = last(capsys)
-    assert (told["failovers"], told["holders"], told["pgbench_tps"]) == (1, ["a", "b"], [100])
-    assert (told["longest_gap_s"], told["acknowledged"], told["error"]) == (1.5, 700, "ended by SIGTERM")
-    assert told["minutes"] < 1
-    assert "lost" not in told  # nobody looked
+    result = last_json_line(capsys)
+    assert (result["failovers"], result["holders"], result["pgbench_tps"]) == (1, ["a", "b"], [100])
+    assert (result["longest_gap_s"], result["acknowledged"], result["error"]) == (1.5, 700, "ended by SIGTERM")
+    assert result["minutes"] < 1
+    assert "lost" not in result  # the database was not checked
 
 
-def test_incremental_keeps_what_the_backups_took(
+def test_failed_restore_keeps_incremental_backup_results(
     capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def measure(_: object, __: Path, known: incremental.Measured) -> None:
@@ -126,12 +132,12 @@ def test_incremental_keeps_what_the_backups_took(
     monkeypatch.setattr(incremental, "need_privileges", lambda _: None)
     monkeypatch.setattr(incremental, "measure", measure)
     assert incremental.main(["--json"]) == 1
-    told = last(capsys)
-    assert (told["size_vs_full"], told["time_vs_full"]) == (0.05, 0.25)
-    assert told["error"] == "the restored chain lacks base/5/16384"
+    result = last_json_line(capsys)
+    assert (result["size_vs_full"], result["time_vs_full"]) == (0.05, 0.25)
+    assert result["error"] == "the restored chain lacks base/5/16384"
 
 
-def test_what_summaries_cost_is_counted_for_the_wal_between() -> None:
+def test_summarizer_cost_is_relative_to_wal_between_samples() -> None:
     assert incremental.summary_figures((1.0, 10**9, 5000), (4.0, 3 * 10**9, 9000)) == {
         "wal_gb": 2.0,
         "summarizer_cpu_s_per_gb_of_wal": 1.5,
@@ -139,7 +145,7 @@ def test_what_summaries_cost_is_counted_for_the_wal_between() -> None:
     }
 
 
-def test_creation_keeps_the_clusters_that_came_up(
+def test_aborted_creation_run_reports_completed_clusters(
     capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     seen = iter([creation.Creation(20.0, 21.0)])
@@ -163,7 +169,7 @@ def test_creation_keeps_the_clusters_that_came_up(
 
 
 @pytest.mark.parametrize(("how", "code"), [(DevError("no node"), 2), (KeyboardInterrupt(), 130)])
-def test_histories_print_the_table_of_the_pieces_that_are_done(
+def test_aborted_history_run_reports_completed_pieces(
     how: BaseException, code: int, tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def pieces(run: history.Run, *_: object) -> None:

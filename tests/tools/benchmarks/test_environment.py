@@ -1,4 +1,4 @@
-"""The door of a bench that a bare python3 runs: what it sets up, and what it becomes."""
+"""Bootstrapping a benchmark from a bare python3: the set-up steps and the re-exec."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ def test_debians_packages_are_only_for_the_local_kubernetes(wanted: str, due: li
     assert steps(wanted) == due
 
 
-def test_the_command_is_the_projects_python_with_the_arguments_as_they_were() -> None:
+def test_command_uses_the_venv_and_keeps_the_arguments() -> None:
     argv = command(Path("/clone"), "bench.failover", ["--fault", "pid1-kill", "--json"])
     assert argv == ["/clone/.venv/bin/python", "-m", "bench.failover", "--fault", "pid1-kill", "--json"]
 
@@ -44,8 +44,8 @@ def test_the_projects_sources_come_first(before: dict[str, str], after: str) -> 
     assert found == {"HOME": "/root", "PYTHONPATH": after.replace(":", os.pathsep)}
 
 
-def test_run_as_a_file_it_sets_up_and_becomes_the_module(tmp_path: Path) -> None:
-    """With a set-up and an interpreter that only say what they were asked for."""
+def test_script_runs_setup_and_execs_the_module(tmp_path: Path) -> None:
+    """The set-up script and the interpreter are stubs that print their arguments."""
     clone = tmp_path / "clone"
     for name in ("bench/failover.py", "bench/environment.py", "bench/__init__.py"):
         (clone / name).parent.mkdir(parents=True, exist_ok=True)
@@ -73,7 +73,7 @@ def test_run_as_a_file_it_sets_up_and_becomes_the_module(tmp_path: Path) -> None
     assert done.stderr == "setup packages venv programs\n"
 
 
-def test_a_set_up_that_fails_ends_it_with_its_status(tmp_path: Path) -> None:
+def test_failed_setup_exits_with_its_status(tmp_path: Path) -> None:
     clone = tmp_path / "clone"
     for name in ("bench/failover.py", "bench/environment.py", "bench/__init__.py"):
         (clone / name).parent.mkdir(parents=True, exist_ok=True)
@@ -88,6 +88,6 @@ def test_a_set_up_that_fails_ends_it_with_its_status(tmp_path: Path) -> None:
     assert "cannot be made" in done.stderr
 
 
-def test_what_runs_before_there_is_an_environment_can_be_read_by_an_old_python() -> None:
+def test_bootstrap_code_parses_on_python_3_8() -> None:
     for name in ("failover", "environment"):
         ast.parse((PROJECT / "bench" / f"{name}.py").read_text(), feature_version=(3, 8))

@@ -1,4 +1,4 @@
-"""The command line of the failover bench, and where it runs."""
+"""The failover benchmark's command line, placement and Patroni configuration."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from bench.availability.placement import wanted
 from bench.availability.records import line
 from bench.common.contenders import cluster_name, replaced
 from bench.common.write_gaps import Figures, Gap
-from bench.failover import earlier, faults, main, missing, over, parser, told
+from bench.failover import earlier, faults, main, missing, over, parser, summaries
 from bench.patroni.cluster import Patroni, whole
 from bench.patroni.manifests import SETTINGS, configuration
 from dev.host import DevError
@@ -36,11 +36,11 @@ from tests.tools.history.sample_run import RUN
         (["node-kill", "all"], ["node-kill", *REQUIRED]),
     ],
 )
-def test_which_faults(given: list[str] | None, expected: list[str]) -> None:
+def test_fault_selection_expands_all_and_drops_duplicates(given: list[str] | None, expected: list[str]) -> None:
     assert faults(given) == expected
 
 
-def test_every_fault_that_a_release_is_measured_by_is_there() -> None:
+def test_all_release_faults_are_defined() -> None:
     asked = (
         "postmaster-kill backend-kill agent-kill pid1-kill postmaster-freeze pod-delete pod-delete-now node-cut"
         " node-cut-one-way api-down disk-full disk-freeze switchover"
@@ -49,7 +49,7 @@ def test_every_fault_that_a_release_is_measured_by_is_there() -> None:
     assert set(REQUIRED) <= set(FAULTS)
 
 
-def test_a_fault_that_nobody_knows_is_refused(capsys: pytest.CaptureFixture[str]) -> None:
+def test_unknown_fault_is_rejected(capsys: pytest.CaptureFixture[str]) -> None:
     with pytest.raises(SystemExit):
         parser().parse_args(["--fault", "postmaster"])
     assert "invalid choice" in capsys.readouterr().err
@@ -59,7 +59,7 @@ def test_a_fault_that_nobody_knows_is_refused(capsys: pytest.CaptureFixture[str]
     ("given", "demo", "expected"),
     [(None, True, "demo"), (None, False, "failover"), ("mine", True, "mine"), ("mine", False, "mine")],
 )
-def test_which_kubernetes(given: str | None, demo: bool, expected: str) -> None:
+def test_named_kubernetes_is_preferred_then_the_running_demo(given: str | None, demo: bool, expected: str) -> None:
     assert cluster_name(given, demo_is_up=demo) == expected
 
 
@@ -73,54 +73,54 @@ def test_which_kubernetes(given: str | None, demo: bool, expected: str) -> None:
         ("without", True, [("n1", False), ("n2", False), ("n3", False)]),
     ],
 )
-def test_where_the_primary_and_the_operator_are(
+def test_placement_of_primary_and_operator(
     operator: str, each: bool, expected: list[tuple[str | None, bool | None]]
 ) -> None:
     assert wanted(operator, "n2", ["n3", "n1", "n2"], each=each) == expected
 
 
-def test_the_same_uri_through_another_service() -> None:
+def test_replacing_the_service_changes_only_the_uri_host() -> None:
     uri = "postgresql://app:failover-rw@failover-rw.bench.svc:5432/app"
     assert replaced(uri, "failover-pooler-rw") == ("postgresql://app:failover-rw@failover-pooler-rw.bench.svc:5432/app")
 
 
-def test_the_peers_figures_stand_beside_ours() -> None:
+def test_peer_results_are_nested_in_matriarch_summary() -> None:
     peer = [replace(RUN, product="patroni", settings=s, outage_s=9.0) for s in ("default", "fastest")]
-    (one,) = told([RUN], peer)
+    (one,) = summaries([RUN], peer)
     assert (one["product"], one["p50_s"]) == ("matriarch", 0.5)
     assert [(p["settings"], p["p50_s"]) for p in one["peer"]] == [("default", 9.0), ("fastest", 9.0)]
-    assert [p["product"] for p in told([], peer)] == ["patroni", "patroni"]
+    assert [p["product"] for p in summaries([], peer)] == ["patroni", "patroni"]
 
 
-def test_only_the_table(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
-    kept = tmp_path / "runs.jsonl"
-    kept.write_text(line(RUN))
-    assert main(["--table", "--records", str(kept)]) == 0
+def test_table_option_prints_recorded_runs(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    records_file = tmp_path / "runs.jsonl"
+    records_file.write_text(line(RUN))
+    assert main(["--table", "--records", str(records_file)]) == 0
     assert "| pid1-kill | **0.50** / 0.50 / 0.50 (1) |" in capsys.readouterr().out
 
 
-def test_the_table_of_a_fresh_clone_is_that_of_the_docs(
+def test_table_falls_back_to_published_results(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(failover, "RECORDS", tmp_path / "build" / "failover.jsonl")
     assert main(["--table"]) == 0
-    told = capsys.readouterr()
-    assert "| postmaster-kill | **" in told.out
-    assert "nothing was measured here yet" in told.err
+    captured = capsys.readouterr()
+    assert "| postmaster-kill | **" in captured.out
+    assert "nothing was measured here yet" in captured.err
     assert main(["--table", "--records", str(tmp_path / "none.jsonl")]) == 1
-    told = capsys.readouterr()
-    assert told.out == ""
-    assert len(told.err.splitlines()) == 1
+    captured = capsys.readouterr()
+    assert captured.out == ""
+    assert len(captured.err.splitlines()) == 1
 
 
-def test_no_runs_are_no_measurement(capsys: pytest.CaptureFixture[str]) -> None:
+def test_zero_runs_are_rejected(capsys: pytest.CaptureFixture[str]) -> None:
     with pytest.raises(SystemExit):
         parser().parse_args(["--runs", "0"])
     assert "less than 1" in capsys.readouterr().err
 
 
-class Fails:
-    """In place of the bench: the third run ends by `how`."""
+class FailingBench:
+    """A fake benchmark whose third run raises `how`, or receives SIGTERM if that is None."""
 
     how: BaseException | None = None
 
@@ -143,12 +143,12 @@ class Fails:
 
 @pytest.fixture
 def _kubernetes(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
-    """One that is only said to be there."""
+    """Replace Kubernetes and the cluster with fakes."""
     cluster = SimpleNamespace(instances=lambda: ["a"], node_of=lambda _: "n", primary="a")
     contender = SimpleNamespace(prepare=lambda: None, cluster=cluster, database=None, recover=lambda **_: None)
     monkeypatch.setattr(failover, "kubernetes", lambda _: SimpleNamespace(nodes=None))
     monkeypatch.setattr(failover, "Matriarch", lambda *_, **__: contender)
-    monkeypatch.setattr(failover, "Bench", Fails)
+    monkeypatch.setattr(failover, "Bench", FailingBench)
     before = signal.getsignal(signal.SIGTERM)
     yield
     signal.signal(signal.SIGTERM, before)
@@ -163,7 +163,7 @@ def _kubernetes(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
         (None, 143, "ended by SIGTERM"),
     ],
 )
-def test_runs_that_end_early_are_told_all_the_same(
+def test_aborted_series_reports_completed_runs(
     how: BaseException | None,
     code: int,
     error: str,
@@ -171,29 +171,29 @@ def test_runs_that_end_early_are_told_all_the_same(
     capsys: pytest.CaptureFixture[str],
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(Fails, "how", how)
-    kept = tmp_path / "runs.jsonl"
-    assert main(["--fault", "pid1-kill", "--runs", "5", "--records", str(kept)]) == code
+    monkeypatch.setattr(FailingBench, "how", how)
+    records_file = tmp_path / "runs.jsonl"
+    assert main(["--fault", "pid1-kill", "--runs", "5", "--records", str(records_file)]) == code
     *table, last = capsys.readouterr().out.splitlines()
     assert table[2].split()[:2] == ["pid1-kill", "2"]
-    told = json.loads(last)
-    assert (told["fault"], told["runs"], told["p50_s"], told["error"]) == ("pid1-kill", 2, 0.5, error)
-    assert len(kept.read_text().splitlines()) == 2
+    result = json.loads(last)
+    assert (result["fault"], result["runs"], result["p50_s"], result["error"]) == ("pid1-kill", 2, 0.5, error)
+    assert len(records_file.read_text().splitlines()) == 2
 
 
 @pytest.mark.usefixtures("_kubernetes")
-def test_a_time_that_is_over_before_the_first_run_is_told(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_time_limit_before_the_first_run_is_an_error(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["--minutes", "-1", "--json", "--records", str(tmp_path / "runs.jsonl")]) == 1
     assert json.loads(capsys.readouterr().out) == {"error": "the time was over before the first run"}
 
 
-def test_only_the_peer_needs_a_peer(capsys: pytest.CaptureFixture[str]) -> None:
+def test_only_peer_option_requires_peer(capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["--only-peer"]) == 2
     assert "--peer" in capsys.readouterr().err
 
 
 @pytest.mark.parametrize("settings", list(SETTINGS))
-def test_the_peers_settings_keep_its_own_rule(settings: str) -> None:
+def test_patroni_settings_meet_its_documented_limits(settings: str) -> None:
     """Patroni's documentation: ttl at least 20, loop_wait 1, retry_timeout 3; loop_wait + 2 retry_timeout <= ttl."""
     dcs = configuration(settings)["bootstrap"]["dcs"]  # type: ignore[arg-type]
     assert dcs["ttl"] >= 20
@@ -221,31 +221,33 @@ STANDBYS = [{"name": f"patroni-{n}", "role": "quorum_standby", "state": "streami
         ([], False),
     ],
 )
-def test_when_the_peer_is_whole(members: list[dict[str, object]], expected: bool) -> None:
+def test_patroni_is_healthy_with_a_leader_and_two_quorum_standbys(
+    members: list[dict[str, object]], expected: bool
+) -> None:
     assert whole(members) is expected
 
 
-def test_a_second_piece_makes_the_runs_that_the_first_one_left(tmp_path: Path) -> None:
-    kept = tmp_path / "runs.jsonl"
+def test_resume_counts_only_matching_earlier_runs(tmp_path: Path) -> None:
+    records_file = tmp_path / "runs.jsonl"
     others = [replace(RUN, revision="b"), replace(RUN, product="patroni"), replace(RUN, settings="pooler")]
-    kept.write_text("".join(line(one) for one in [RUN, *others, RUN, replace(RUN, fault="switchover")]))
-    args = parser().parse_args(["--runs", "3", "--resume", "--records", str(kept)])
+    records_file.write_text("".join(line(one) for one in [RUN, *others, RUN, replace(RUN, fault="switchover")]))
+    args = parser().parse_args(["--runs", "3", "--resume", "--records", str(records_file)])
     found = earlier(args, "matriarch", "", "")
     assert [one.fault for one in found] == ["pid1-kill", "pid1-kill", "switchover"]
     assert [missing(name, found, args) for name in ("pid1-kill", "switchover", "node-cut")] == [1, 2, 3]
     assert missing("pid1-kill", [RUN] * 5, args) == 0
-    assert earlier(parser().parse_args(["--records", str(kept)]), "matriarch", "", "") == []
-    assert len(earlier(args, "patroni", "", "later")) == 1  # the same, whatever our sources are
+    assert earlier(parser().parse_args(["--records", str(records_file)]), "matriarch", "", "") == []
+    assert len(earlier(args, "patroni", "", "later")) == 1  # a peer's runs count for any revision
 
 
-def test_no_run_begins_after_the_time() -> None:
+def test_time_limit_follows_the_minutes_option() -> None:
     assert not over(parser().parse_args([]))
     assert over(parser().parse_args(["--minutes", "-1"]))
     assert not over(parser().parse_args(["--minutes", "1000000"]))
 
 
-def test_the_peer_s_switchover_has_a_moment_without_a_leader() -> None:
-    """It was taken for an ill cluster, which was then made anew."""
+def test_waiting_for_patroni_switchover_tolerates_a_missing_leader() -> None:
+    """A brief absence of the leader must not count as a failure, which would recreate the cluster."""
     seen = iter([{"leader": "patroni-0"}, {}, {"leader": "patroni-1"}])
     kubectl: Any = SimpleNamespace(get=lambda *_: {"metadata": {"annotations": next(seen)}})
     Patroni(kubectl, "any").wait_primary("patroni-1")

@@ -1,4 +1,4 @@
-"""The figures of an outage: a benchmark that cannot see a loss or a gap proves nothing."""
+"""The outage metrics must detect write gaps and lost writes."""
 
 from __future__ import annotations
 
@@ -18,8 +18,8 @@ def at(*seconds: float) -> list[int]:
         (at(1.0, 2.0, 2.5, 4.0), 2.2, 4.1, 1.5, False),
         (at(4.0, 2.5, 1.0, 2.0), 2.2, 4.1, 1.5, False),  # clients' lines come in any order
         (at(1.0, 5.0, 5.1), 2.0, 5.2, 4.0, False),  # the gap begins at the last write before the fault
-        (at(0.0, 9.0, 9.1, 9.2), 9.05, 9.3, 0.1, False),  # a pause that ended before the fault is not its doing
-        (at(1.0, 2.0), 2.0, 30.0, 28.0, True),  # never came back
+        (at(0.0, 9.0, 9.1, 9.2), 9.05, 9.3, 0.1, False),  # a gap that ended before the fault does not count
+        (at(1.0, 2.0), 2.0, 30.0, 28.0, True),  # writes never resumed
         (at(1.0, 2.0, 2.2), 2.1, 2.9, 0.7, True),
     ],
 )
@@ -30,12 +30,12 @@ def test_longest_gap(acknowledged: list[int], after: float, until: float, second
 
 
 @pytest.mark.parametrize("acknowledged", [[], at(3.0, 4.0)])
-def test_a_load_that_never_ran_has_no_gap(acknowledged: list[int]) -> None:
+def test_gap_requires_a_write_before_the_fault(acknowledged: list[int]) -> None:
     with pytest.raises(ValueError, match="never ran"):
         longest_gap(acknowledged, after=SECOND, until=9 * SECOND)
 
 
-def test_acknowledged_ids_that_are_not_there_are_lost_and_others_are_not() -> None:
+def test_only_missing_acknowledged_ids_count_as_lost() -> None:
     attempts = [
         Attempt(at(1.0)[0], 0, 0, 11, "ok", ""),
         Attempt(at(1.1)[0], 0, 1, 12, "ok", ""),
@@ -44,19 +44,19 @@ def test_acknowledged_ids_that_are_not_there_are_lost_and_others_are_not() -> No
         Attempt(at(2.0)[0], 0, 0, 14, "ok", ""),
         Attempt(at(2.4)[0], 0, 1, 15, "ok", ""),
     ]
-    seen = figures(attempts, {11, 13, 14, 15}, fault=at(1.15)[0], until=at(2.5)[0])
-    assert seen.lost == (12,)
-    assert (seen.acknowledged, seen.unknown, seen.failed) == (4, 1, 1)
-    assert seen.gap.seconds == pytest.approx(0.9)
-    assert seen.slowest_client == pytest.approx(1.3)
-    assert seen.gap_before == pytest.approx(0.1)
+    metrics = figures(attempts, {11, 13, 14, 15}, fault=at(1.15)[0], until=at(2.5)[0])
+    assert metrics.lost == (12,)
+    assert (metrics.acknowledged, metrics.unknown, metrics.failed) == (4, 1, 1)
+    assert metrics.gap.seconds == pytest.approx(0.9)
+    assert metrics.slowest_client == pytest.approx(1.3)
+    assert metrics.gap_before == pytest.approx(0.1)
 
 
-def test_a_torn_last_line_is_left_out() -> None:
+def test_incomplete_last_line_is_skipped() -> None:
     assert [a.id for a in parse(["2\t1\t0\t7\tok\t\n", "3\t2\t0\t8\to"])] == [7]
 
 
-def test_ids_of_runs_and_clients_never_meet() -> None:
+def test_ids_are_unique_across_runs_and_clients() -> None:
     run = Run(1_752_000_000)
     following = Run(1_752_000_001)
     low, high = run.bounds
@@ -66,16 +66,16 @@ def test_ids_of_runs_and_clients_never_meet() -> None:
     assert following.id(0, 0) == high < 2**63
 
 
-def test_a_client_that_came_late_is_not_the_slowest() -> None:
+def test_slowest_client_ignores_clients_that_started_after_the_fault() -> None:
     attempts = [Attempt(t, 0, client, t, "ok", "") for client, t in ((0, 10), (0, 30), (1, 25), (0, 40))]
-    seen = figures(attempts, {10, 30, 25, 40}, fault=20, until=41)
-    assert seen.slowest_client == pytest.approx(20 / SECOND)
+    metrics = figures(attempts, {10, 30, 25, 40}, fault=20, until=41)
+    assert metrics.slowest_client == pytest.approx(20 / SECOND)
 
 
-def test_clients_that_rested_before_the_fault_waited_from_the_fault_on() -> None:
+def test_gap_of_paused_clients_starts_at_the_fault() -> None:
     attempts = [
         Attempt(at(t)[0], 0, client, n, "ok", "") for n, (client, t) in enumerate([(0, 1), (1, 1), (0, 62), (1, 64)])
     ]
-    seen = figures(attempts, {0, 1, 2, 3}, fault=at(61)[0], until=at(64.5)[0], rested=True)
-    assert seen.gap.seconds == pytest.approx(2.0)
-    assert seen.slowest_client == pytest.approx(3.0)
+    metrics = figures(attempts, {0, 1, 2, 3}, fault=at(61)[0], until=at(64.5)[0], rested=True)
+    assert metrics.gap.seconds == pytest.approx(2.0)
+    assert metrics.slowest_client == pytest.approx(3.0)

@@ -1,4 +1,4 @@
-"""Asking often how many writes were acknowledged reads only what is new, and never half a line."""
+"""The count of acknowledged writes reads the log incrementally and skips incomplete lines."""
 
 from __future__ import annotations
 

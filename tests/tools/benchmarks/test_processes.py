@@ -1,4 +1,4 @@
-"""Which process a fault strikes: the wrong one would measure something else."""
+"""Selecting the process that a fault targets."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ def process(proc: Path, pid: int, *, inner: str, parent: int, name: str, cgroup:
 
 
 @pytest.mark.parametrize("cgroup", [V1, SYSTEMD])
-def test_the_pods_own_postmaster_and_first_process(tmp_path: Path, cgroup: str) -> None:
+def test_pod_processes_are_found_and_identified(tmp_path: Path, cgroup: str) -> None:
     process(tmp_path, 100, inner="1", parent=50, name="pause", cgroup=cgroup)
     process(tmp_path, 200, inner="1", parent=60, name="python3", cgroup=cgroup, command="python -m m.agent.main")
     process(tmp_path, 201, inner="7", parent=200, name="python3", cgroup=cgroup, command="python -m m.agent.main")
@@ -45,7 +45,7 @@ def test_the_pods_own_postmaster_and_first_process(tmp_path: Path, cgroup: str) 
     assert agent(found, "bin/patroni") is None
 
 
-def test_a_pod_elsewhere_has_no_processes_here(tmp_path: Path) -> None:
+def test_remote_pod_has_no_local_processes(tmp_path: Path) -> None:
     process(tmp_path, 400, inner="20", parent=390, name="postgres", cgroup=OTHER)
     assert pod_processes(UID, tmp_path) == []
     assert postmaster([]) is None

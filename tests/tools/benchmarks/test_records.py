@@ -1,4 +1,4 @@
-"""What is kept of the runs and printed of them: a lost write, or writes that never came back, must show."""
+"""Stored and printed benchmark results must show lost writes and outages that never ended."""
 
 from __future__ import annotations
 
@@ -30,34 +30,34 @@ def test_a_percentile_is_one_of_the_values(values: list[float], share: float, ex
     assert percentile(values, share) == expected
 
 
-def test_no_values_have_no_percentile() -> None:
+def test_percentile_rejects_empty_input() -> None:
     with pytest.raises(ValueError, match="no values"):
         percentile([], 0.5)
 
 
-def test_the_summary_has_what_is_asked_for_and_hides_nothing() -> None:
-    told = summary("pid1-kill", [*runs(0.4, 0.9, 0.5), *runs(120.0, back=False, lost=3, healed=False)])
-    wanted = {"fault": "pid1-kill", "runs": 4, "p50_s": 0.7, "p95_s": 120.0, "max_s": 120.0}
+def test_summary_includes_timings_losses_and_failed_recoveries() -> None:
+    result = summary("pid1-kill", [*runs(0.4, 0.9, 0.5), *runs(120.0, back=False, lost=3, healed=False)])
+    timings = {"fault": "pid1-kill", "runs": 4, "p50_s": 0.7, "p95_s": 120.0, "max_s": 120.0}
     counts = {"acknowledged": 4000, "lost": 3, "unknown": 8, "not_back": 1, "not_healed": 1}
-    assert {key: told[key] for key in (*wanted, *counts)} == {**wanted, **counts}
-    assert told["each_s"] == [0.4, 0.9, 0.5, 120.0]
-    assert json.loads(json.dumps(told)) == told
+    assert {key: result[key] for key in (*timings, *counts)} == {**timings, **counts}
+    assert result["each_s"] == [0.4, 0.9, 0.5, 120.0]
+    assert json.loads(json.dumps(result)) == result
 
 
-def test_no_runs_have_no_summary() -> None:
+def test_summary_rejects_empty_input() -> None:
     with pytest.raises(ValueError, match="no values"):
         summary("pid1-kill", [])
 
 
-def test_what_is_written_is_read_again() -> None:
+def test_records_round_trip() -> None:
     kept = [replace(RUN, errors={"TimeoutError: ": 3}), replace(RUN, product="patroni", settings="fastest")]
     assert parse("".join(line(one) for one in kept).splitlines(keepends=True)) == kept
 
 
-def test_a_record_is_made_of_a_runs_figures() -> None:
-    seen = Figures(Gap(31.0, 5, open_end=True), 31.5, 0.02, 10, 1, 2, (5, 6), {"x": 1})
+def test_record_is_built_from_run_metrics() -> None:
+    metrics = Figures(Gap(31.0, 5, open_end=True), 31.5, 0.02, 10, 1, 2, (5, 6), {"x": 1})
     kept = record(
-        seen,
+        metrics,
         product="patroni",
         settings="default",
         fault="node-cut",
@@ -73,19 +73,19 @@ def test_a_record_is_made_of_a_runs_figures() -> None:
     assert kept.load == 2.3
 
 
-def test_the_readable_table() -> None:
-    told = readable([*runs(0.5, 0.7), *runs(0.1, fault="agent-kill")]).splitlines()
-    assert told[0].split() == ["fault", "runs", "p50", "p95", "max", "acknowledged", "lost", "unknown"]
-    assert told[1].split() == ["pid1-kill", "2", "0.60", "0.70", "0.70", "2,000", "0", "4"]
-    assert told[2].split()[:3] == ["agent-kill", "1", "0.10"]
-    assert len({len(row) for row in told}) == 1
+def test_text_table_has_one_aligned_row_per_fault() -> None:
+    result = readable([*runs(0.5, 0.7), *runs(0.1, fault="agent-kill")]).splitlines()
+    assert result[0].split() == ["fault", "runs", "p50", "p95", "max", "acknowledged", "lost", "unknown"]
+    assert result[1].split() == ["pid1-kill", "2", "0.60", "0.70", "0.70", "2,000", "0", "4"]
+    assert result[2].split()[:3] == ["agent-kill", "1", "0.10"]
+    assert len({len(row) for row in result}) == 1
 
 
-def test_the_table_for_the_docs_has_ours_first_and_says_what_never_came_back() -> None:
+def test_markdown_table_lists_matriarch_first_and_notes_failures() -> None:
     peers = runs(31.0, 120.0, product="patroni", settings="default")
     peers[1] = replace(peers[1], back=False, healed=False, read=False)
-    told = markdown([*peers, *runs(0.5, 0.6, lost=1)], ["pid1-kill", "node-cut"]).splitlines()
-    assert told == [
+    result = markdown([*peers, *runs(0.5, 0.6, lost=1)], ["pid1-kill", "node-cut"]).splitlines()
+    assert result == [
         "| fault | matriarch | patroni default |",
         "|---|---:|---:|",
         (
@@ -93,4 +93,4 @@ def test_the_table_for_the_docs_has_ours_first_and_says_what_never_came_back() -
             "| **75.50** / 120.00 / 120.00 (2), 1 never came back, 1 by hand |"
         ),
         "| **lost of acknowledged** | 2 of 2,000 | 0 of 2,000 (1 could not be read) |",
-    ]  # nobody ran node-cut
+    ]  # node-cut has no runs, and therefore no row

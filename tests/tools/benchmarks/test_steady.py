@@ -1,4 +1,4 @@
-"""The arithmetic of the steady bench, and what it calls a busy processor."""
+"""CPU accounting and CPU burners of the false-failover benchmark."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from bench.availability.false_failovers import BURN, Ticks, burning, busy, ticks
 STAT = "cpu  100 20 30 400 50 6 7 8 0 0\ncpu0 1 2 3 4 5 6 7 8 0 0\n"
 
 
-def test_waiting_for_a_disk_is_not_busy() -> None:
+def test_iowait_counts_as_idle() -> None:
     assert ticks(STAT) == Ticks(busy=171, total=621)
 
 
@@ -25,11 +25,11 @@ def test_waiting_for_a_disk_is_not_busy() -> None:
         pytest.param(Ticks(10, 100), Ticks(10, 100), 0.0, id="no time passed"),
     ],
 )
-def test_the_busy_part_of_all_processors(before: Ticks, after: Ticks, part: float) -> None:
+def test_cpu_utilization_between_samples(before: Ticks, after: Ticks, part: float) -> None:
     assert busy(before, after) == part
 
 
-def test_what_burns_takes_time_and_ends_with_the_block() -> None:
+def test_cpu_burners_run_only_inside_the_block() -> None:
     def burners() -> list[int]:
         found = []
         for folder in Path("/proc").glob("[0-9]*"):
@@ -45,7 +45,7 @@ def test_what_burns_takes_time_and_ends_with_the_block() -> None:
     with burning(2):
         ours = set(burners()) - before
         until = time.monotonic() + 10
-        while time.monotonic() < until and len(ours) < 2:  # they become Python a moment after the fork
+        while time.monotonic() < until and len(ours) < 2:  # their command line changes only at exec
             ours = set(burners()) - before
         assert len(ours) == 2
     assert not set(burners()) & ours

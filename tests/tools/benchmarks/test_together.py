@@ -1,4 +1,4 @@
-"""Clusters that are measured at once: what strikes a machine strikes it once, and is healed whatever happens."""
+"""Parallel measurement of clusters: a shared fault is injected once, and is always undone."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from bench.availability.parallel_series import Shared, calm, measure
 from dev.host import DevError
 
 
-class Machines:
+class RecordingNodes:
     def __init__(self) -> None:
         self.done: list[str] = []
         self.lock = threading.Lock()
@@ -44,74 +44,74 @@ class Machines:
         self._note("start")
 
 
-def test_what_all_ask_for_is_done_once() -> None:
-    machines = Machines()
-    shared = Shared(machines, 3, longest=20)
+def test_shared_fault_is_injected_and_undone_once() -> None:
+    nodes = RecordingNodes()
+    shared = Shared(nodes, 3, longest=20)
 
     def one() -> list[str]:
         shared.cut("node1", "out")
-        seen = list(machines.done)
+        seen = list(nodes.done)
         shared.heal("node1")
         return seen
 
     with ThreadPoolExecutor(3) as pool:
-        seen = [made.result() for made in [pool.submit(one) for _ in range(3)]]
-    assert seen == [["cut node1 out"]] * 3  # nobody went on before it was done
-    assert machines.done == ["cut node1 out", "heal node1"]
+        seen = [future.result() for future in [pool.submit(one) for _ in range(3)]]
+    assert seen == [["cut node1 out"]] * 3  # every thread waited for the injection
+    assert nodes.done == ["cut node1 out", "heal node1"]
 
 
-def test_nothing_is_struck_for_some_alone_and_healing_waits_for_nobody_in_vain() -> None:
-    machines = Machines()
-    shared = Shared(machines, 2, longest=0.2)
+def test_missing_participant_prevents_injection_but_not_undo() -> None:
+    nodes = RecordingNodes()
+    shared = Shared(nodes, 2, longest=0.2)
     with pytest.raises(DevError, match="did not get as far as the fault"):
         shared.stop_api()
     shared.start_api()
-    assert machines.done == ["start"]
+    assert nodes.done == ["start"]
 
 
 @pytest.fixture(autouse=True)
-def _no_turn_waits_long(monkeypatch: pytest.MonkeyPatch) -> None:
+def _short_idle_wait(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(parallel_series, "calm", lambda ended: ended.wait(0.02))
 
 
-def test_a_run_begins_when_the_processors_have_time(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_run_waits_for_idle_cpu(monkeypatch: pytest.MonkeyPatch) -> None:
     ticks = [(0, 0), (10, 200), (10, 200), (110, 400), (0, 0)]
     monkeypatch.setattr(parallel_series, "_ticks", lambda: ticks.pop(0))
     at_once: Any = SimpleNamespace(wait=lambda _: False)
     calm(at_once)
-    assert len(ticks) == 1, "a twentieth was not enough, and half was"
+    assert len(ticks) == 1, "5% idle must wait, and 50% idle must proceed"
 
 
-def clusters(made: list[tuple[str, str, str | None]], *settings: str, fails: int = 0) -> list[Any]:
-    """The first of them fails so many times."""
+def clusters(calls: list[tuple[str, str, str | None]], *settings: str, fails: int = 0) -> list[Any]:
+    """Return one fake series per setting. The first one fails `fails` times."""
 
-    def one(named: str, failures: int) -> Any:
+    def one(label: str, failures: int) -> Any:
         def run(fault: str) -> None:
             nonlocal failures
             if failures:
                 failures -= 1
                 raise DevError("no leader")
-            made.append((named, fault, bench.place))
+            calls.append((label, fault, bench.place))
 
         def recover(*, healed: bool) -> None:
-            made.append((named, "anew", None))
+            calls.append((label, "recreated", None))
 
         cluster = SimpleNamespace(primary="first", node_of=lambda _: "node2")
         bench = SimpleNamespace(cluster=cluster, place=None, say=lambda _: None)
         bench.prepare = lambda place: setattr(bench, "place", place)
-        return SimpleNamespace(settings=named, run=run, recover=recover, bench=bench)
+        return SimpleNamespace(settings=label, run=run, recover=recover, bench=bench)
 
-    return [one(named, 0 if number else fails) for number, named in enumerate(settings)]
+    return [one(label, 0 if number else fails) for number, label in enumerate(settings)]
 
 
-def test_every_setting_gets_the_runs_that_are_due_and_a_blow_at_a_machine_meets_all() -> None:
-    made: list[tuple[str, str, str | None]] = []
+def test_each_setting_gets_its_runs_and_shared_faults_affect_all_clusters() -> None:
+    calls: list[tuple[str, str, str | None]] = []
     due = {
         "slow": {"pid1-kill": 5, "node-cut": 3, "api-down": 0},
         "fast": {"pid1-kill": 1, "node-cut": 0, "api-down": 2},
     }
-    measure(clusters(made, "slow", "slow", "fast", "fast"), due, lambda: False)
-    assert Counter(made) == {
+    measure(clusters(calls, "slow", "slow", "fast", "fast"), due, lambda: False)
+    assert Counter(calls) == {
         ("slow", "pid1-kill", None): 5,
         ("fast", "pid1-kill", None): 1,
         ("slow", "node-cut", "node2"): 4,
@@ -121,20 +121,20 @@ def test_every_setting_gets_the_runs_that_are_due_and_a_blow_at_a_machine_meets_
     }
 
 
-def test_no_run_begins_when_the_time_is_over() -> None:
-    made: list[tuple[str, str, str | None]] = []
-    measure(clusters(made, "a", "a"), {"a": {"pid1-kill": 9, "node-cut": 9}}, lambda: True)
-    assert made == []
+def test_no_run_starts_after_the_time_limit() -> None:
+    calls: list[tuple[str, str, str | None]] = []
+    measure(clusters(calls, "a", "a"), {"a": {"pid1-kill": 9, "node-cut": 9}}, lambda: True)
+    assert calls == []
 
 
-def test_a_run_that_cannot_be_made_is_made_on_a_new_cluster() -> None:
-    made: list[tuple[str, str, str | None]] = []
-    measure(clusters(made, "a", fails=1), {"a": {"pid1-kill": 2}}, lambda: False)
-    assert [what for _, what, _ in made] == ["anew", "pid1-kill", "pid1-kill"]
+def test_failed_run_is_retried_on_a_new_cluster() -> None:
+    calls: list[tuple[str, str, str | None]] = []
+    measure(clusters(calls, "a", fails=1), {"a": {"pid1-kill": 2}}, lambda: False)
+    assert [what for _, what, _ in calls] == ["recreated", "pid1-kill", "pid1-kill"]
 
 
-def test_one_that_cannot_be_made_there_either_ends_those_of_the_others() -> None:
-    made: list[tuple[str, str, str | None]] = []
+def test_failed_retry_stops_all_series() -> None:
+    calls: list[tuple[str, str, str | None]] = []
     with pytest.raises(DevError, match="no leader"):
-        measure(clusters(made, "a", "a", fails=2), {"a": {"pid1-kill": 500}}, lambda: False)
-    assert len(made) < 500
+        measure(clusters(calls, "a", "a", fails=2), {"a": {"pid1-kill": 500}}, lambda: False)
+    assert len(calls) < 500

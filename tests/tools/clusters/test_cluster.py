@@ -22,7 +22,9 @@ from dev.servers import s3
         ({"CLUSTER": "kind"}, False, "kind"),
     ],
 )
-def test_the_cluster_that_is_chosen(environment: dict[str, str], engine: bool, expected: str) -> None:
+def test_cluster_type_follows_the_variable_then_the_container_engine(
+    environment: dict[str, str], engine: bool, expected: str
+) -> None:
     assert cluster.chosen(environment, engine=engine) == expected
 
 

@@ -1,4 +1,4 @@
-"""Clusters side by side never share a name or an address."""
+"""Concurrent local clusters never share a name or an address."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ def test_no_two_ranges_of_any_clusters_overlap() -> None:
     assert not [(a, b) for a, b in combinations(everything, 2) if a.overlaps(b)]
 
 
-def test_nodes_have_their_own_pods_within_the_clusters() -> None:
+def test_node_pod_ranges_are_disjoint_subnets_of_the_cluster_range() -> None:
     for cluster in ALL:
         pods = [ipaddress.IPv4Network(n.pods) for n in cluster.nodes]
         assert not [(a, b) for a, b in combinations(pods, 2) if a.overlaps(b)]
@@ -40,26 +40,26 @@ def test_nodes_have_their_own_pods_within_the_clusters() -> None:
         )
 
 
-def test_the_services_of_api_and_dns_are_the_first_and_the_tenth() -> None:
+def test_api_and_dns_get_the_first_and_tenth_service_address() -> None:
     cluster = Cluster("c", 3)
     assert cluster.services == "10.90.48.0/20"
     assert cluster.api_service == "10.90.48.1"
     assert cluster.dns_service == "10.90.48.10"
 
 
-def test_links_have_names_that_the_kernel_takes_and_nobody_else_has() -> None:
+def test_link_names_are_unique_and_fit_the_kernel_limit() -> None:
     links = [link for c in ALL for link in (c.bridge, c.gateway_link, *(n.link for n in c.nodes))]
     assert len(set(links)) == len(links)
     assert all(len(link) <= 15 for link in links)
 
 
-def test_sockets_have_paths_that_the_kernel_takes() -> None:
+def test_socket_paths_fit_the_kernel_limit() -> None:
     longest = Cluster("a" * 20, 15, size=NODES).nodes[-1]
     assert len(f"{longest.containerd}.ttrpc") < 100
 
 
 @given(st.dictionaries(st.text("abc", min_size=1, max_size=3), st.integers(0, CLUSTERS - 1), max_size=10))
-def test_an_index_is_free_and_the_lowest(taken: dict[str, int]) -> None:
+def test_new_cluster_gets_the_lowest_free_index(taken: dict[str, int]) -> None:
     index = names.lowest_free(taken, "new")
     assert index not in taken.values()
     assert all(i in taken.values() for i in range(index))
@@ -91,7 +91,7 @@ def test_a_cluster_keeps_its_index_until_it_is_released(tmp_path: Path, monkeypa
         names.find("a")
 
 
-def test_a_torn_register_is_no_cluster(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_truncated_registry_file_lists_no_clusters(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(names, "RUN", tmp_path)
     (tmp_path / "clusters.json").write_text('{"a": {"ind')
     assert names.registered() == {}

@@ -1,4 +1,4 @@
-"""What is sent to a node is a whole OCI image, less the layers that the node has."""
+"""A node receives a valid OCI image without the layers that it already has."""
 
 from __future__ import annotations
 
@@ -42,7 +42,7 @@ def _written(image: nodeimages.Packed, present: set[str]) -> dict[str, bytes]:
         return files
 
 
-def test_every_blob_is_what_its_name_says_and_the_index_leads_to_all(tmp_path: Path) -> None:
+def test_blobs_match_their_digests_and_are_reachable_from_the_index(tmp_path: Path) -> None:
     layers = [b"base", b"python", b"code"]
     (image,) = nodeimages.unpack(_archive(tmp_path / "a.tar", layers))
     files = _written(image, set())
@@ -55,7 +55,7 @@ def test_every_blob_is_what_its_name_says_and_the_index_leads_to_all(tmp_path: P
     assert all(len(blobs[d["digest"]]) == d["size"] for d in [*manifest["layers"], manifest["config"]])
 
 
-def test_layers_that_are_there_are_left_out_and_still_named(tmp_path: Path) -> None:
+def test_existing_layers_are_omitted_but_still_referenced(tmp_path: Path) -> None:
     (image,) = nodeimages.unpack(_archive(tmp_path / "a.tar", [b"base", b"code"]))
     whole = _written(image, set())
     thin = _written(image, {_sha(b"base")})

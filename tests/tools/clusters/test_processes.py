@@ -1,4 +1,4 @@
-"""A process is gone when all of it is: what its other threads still hold, a new one can't have."""
+"""A process counts as running until all its threads have exited, because they still hold its resources."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ import sys
 
 from dev.kubebox import processes
 
-# The first thread ends by itself, as that of a killed process may before the others; SYS_exit is of this thread alone.
+# The main thread exits first, as can happen in a killed process. SYS_exit ends only the calling thread.
 FIRST_THREAD_ENDS = """
 import ctypes, platform, threading, time
 threading.Thread(target=time.sleep, args=(600,)).start()

@@ -1,4 +1,4 @@
-"""What a round of the volume provisioner finds to do, and sizes."""
+"""The volume provisioner's decisions and size calculations."""
 
 from __future__ import annotations
 
@@ -52,9 +52,9 @@ def _names(found: provisioner.Work) -> tuple[list[str], list[str], list[str]]:
         ([], [], ([], [], [])),
         ([_claim()], [], (["1"], [], [])),
         ([_claim(node="")], [], ([], [], [])),  # the scheduler has not chosen yet
-        ([_claim()], [_volume(phase="Available")], ([], [], [])),  # made, not bound yet
+        ([_claim()], [_volume(phase="Available")], ([], [], [])),  # provisioned, not bound yet
         ([_claim(bound=True)], [_volume()], ([], [], [])),
-        ([_claim(bound=True)], [], ([], [], [])),  # its volume was lost: never made anew, data would be gone silently
+        ([_claim(bound=True)], [], ([], [], [])),  # a lost volume is never recreated, which would hide the data loss
         ([_claim(bound=True, size="2Gi", has="1Gi")], [_volume()], ([], ["1"], [])),
         (
             [_claim(bound=True, size="2Gi", has="2Gi")],
@@ -69,18 +69,20 @@ def _names(found: provisioner.Work) -> tuple[list[str], list[str], list[str]]:
         ([], [_volume(phase="Bound")], ([], [], [])),
     ],
 )
-def test_work(claims: list[Object], volumes: list[Object], expected: tuple[list[str], list[str], list[str]]) -> None:
+def test_volumes_to_create_grow_and_remove(
+    claims: list[Object], volumes: list[Object], expected: tuple[list[str], list[str], list[str]]
+) -> None:
     assert _names(provisioner.work(claims, volumes)) == expected
 
 
-def test_other_classes_and_dying_claims_are_left_alone() -> None:
+def test_other_storage_classes_and_terminating_claims_are_ignored() -> None:
     other = _claim("1")
-    dying = _claim("2")
+    terminating = _claim("2")
     other["spec"]["storageClassName"] = "fast"
-    dying["metadata"]["deletionTimestamp"] = "2026-01-01T00:00:00Z"
+    terminating["metadata"]["deletionTimestamp"] = "2026-01-01T00:00:00Z"
     volume = _volume("3", phase="Released")
     volume["spec"]["storageClassName"] = "fast"
-    assert _names(provisioner.work([other, dying], [volume])) == ([], [], [])
+    assert _names(provisioner.work([other, terminating], [volume])) == ([], [], [])
 
 
 @pytest.mark.parametrize(
@@ -98,7 +100,7 @@ def test_bad_quantities_are_refused(text: str) -> None:
 
 
 @given(st.integers(0, 2**45))
-def test_a_size_is_enough_and_survives_being_written(requested: int) -> None:
+def test_size_covers_the_request_and_round_trips_as_a_quantity(requested: int) -> None:
     size = size_for(requested)
     assert size >= max(requested, SMALLEST)
     assert size - requested < 4096 or size == SMALLEST

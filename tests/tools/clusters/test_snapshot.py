@@ -1,4 +1,4 @@
-"""What etcd held comes back, and whoever follows the API server starts again; what was switched off stays so."""
+"""Restoring an etcd snapshot restarts the API server's clients, except those that were stopped."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ PROGRAMS = (ETCD, API_SERVER, SCHEDULER, "node1-containerd", "node1-kubelet", "n
 
 @pytest.fixture
 def cluster(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Cluster]:
-    """Programs that only wait; node2 is off."""
+    """A cluster of sleeping stub processes, with node2 stopped."""
     made = Cluster("one", 0, state=tmp_path)
     processes = Processes(made.folder)
 
@@ -40,7 +40,7 @@ def cluster(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Cluster
         processes.stop(name)
 
 
-def test_a_state_comes_back(cluster: Cluster) -> None:
+def test_restore_replaces_etcd_data_and_restarts_running_clients(cluster: Cluster) -> None:
     processes = Processes(cluster.folder)
     data = cluster.folder / "etcd" / "member"
     (data / "db").write_text("before")
@@ -57,7 +57,7 @@ def test_a_state_comes_back(cluster: Cluster) -> None:
         snapshot.put_back(cluster)
 
 
-def test_nothing_is_copied_of_an_etcd_that_is_down(cluster: Cluster) -> None:
+def test_snapshot_requires_a_running_etcd(cluster: Cluster) -> None:
     Processes(cluster.folder).stop(ETCD)
     with pytest.raises(DevError, match="does not run"):
         snapshot.take(cluster)

@@ -1,4 +1,4 @@
-"""The images' base can be made again after it was interrupted anywhere."""
+"""The base image can be rebuilt after an interruption at any point."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ if TYPE_CHECKING:
     from pathlib import Path
 
 
-def test_what_a_killed_debootstrap_left_mounted_is_no_obstacle(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_bootstrap_cleans_up_mounts_of_a_killed_debootstrap(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     left = tmp_path / "base" / f"{base.key()}.half" / "proc"
     left.mkdir(parents=True)
     if not succeeds("mount", "-t", "tmpfs", "tmpfs", left):
@@ -32,7 +32,7 @@ def test_what_a_killed_debootstrap_left_mounted_is_no_obstacle(tmp_path: Path, m
 
 
 @pytest.mark.parametrize("mmdebstrap_works", [True, False])
-def test_the_base_keeps_no_settings_of_the_machine(
+def test_base_contains_no_host_settings(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, *, mmdebstrap_works: bool
 ) -> None:
     def bootstrap(program: str, *words: object, timeout: float) -> str:

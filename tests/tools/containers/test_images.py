@@ -1,4 +1,4 @@
-"""A tag stands for exactly what goes into an image."""
+"""An image's tag depends on exactly its inputs."""
 
 from __future__ import annotations
 
@@ -20,13 +20,13 @@ PARTS = st.lists(st.tuples(st.text(max_size=5), st.binary(max_size=5)), max_size
 
 
 @given(PARTS, st.randoms())
-def test_order_does_not_matter(parts: list[tuple[str, bytes]], chance: random.Random) -> None:
+def test_digest_is_independent_of_order(parts: list[tuple[str, bytes]], chance: random.Random) -> None:
     shuffled = list(parts)
     chance.shuffle(shuffled)
     assert images.digest(parts) == images.digest(shuffled)
 
 
-def test_names_and_contents_cannot_be_mistaken_for_each_other() -> None:
+def test_digest_separates_names_from_contents() -> None:
     variants = [[("a", b"bc")], [("ab", b"c")], [("a", b""), ("b", b"c")], [("a", b"b"), ("c", b"")], []]
     assert len({images.digest(v) for v in variants}) == len(variants)
 
@@ -36,7 +36,7 @@ def copy(tmp_path: Path) -> images.Recipe:
     return images.RECIPES["postgres"].copied_to(tmp_path / "copy")
 
 
-def test_a_copy_is_the_same_image_as_the_tree(copy: images.Recipe) -> None:
+def test_copied_sources_give_the_same_tag(copy: images.Recipe) -> None:
     again = copy.copied_to(copy.root.with_name("again"))
     assert images.image_tag(copy, "base") == images.image_tag(again, "base")
 
@@ -78,14 +78,14 @@ def test_both_containerfiles_begin_with_the_same_stages() -> None:
     assert postgres == operator
 
 
-def test_what_is_compiled_does_not_change_the_tag(copy: images.Recipe) -> None:
+def test_bytecode_does_not_change_the_tag(copy: images.Recipe) -> None:
     before = images.image_tag(copy, "base")
     (copy.package / "__pycache__").mkdir()
     (copy.package / "__pycache__" / "x.pyc").write_bytes(b"x")
     assert images.image_tag(copy, "base") == before
 
 
-def test_a_copy_holds_nothing_but_what_the_image_may_have(copy: images.Recipe) -> None:
+def test_copy_contains_only_image_inputs(copy: images.Recipe) -> None:
     (copy.root / "copy-of").mkdir()
     shutil.rmtree(copy.root / "copy-of")
     assert {p.name for p in copy.root.iterdir()} == {"images", "requirements", "operator"}

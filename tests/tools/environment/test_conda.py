@@ -1,4 +1,4 @@
-"""Programs that come ready made are exactly those that are known, or none at all."""
+"""Prebuilt programs are installed only if they match their pinned checksums."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from dev.host import DevError
 from dev.toolchain import conda, debian, programs
 
 TOOL = b"#!/bin/sh\necho tool\n"
-KNOWN = conda.Ready(("tool=1.0=0",), {"tool": hashlib.sha256(TOOL).hexdigest()})
+PINNED = conda.Ready(("tool=1.0=0",), {"tool": hashlib.sha256(TOOL).hexdigest()})
 
 MICROMAMBA = """#!/bin/sh
 while [ $# -gt 0 ]; do [ "$1" = --prefix ] && prefix=$2; shift; done
@@ -23,13 +23,13 @@ exit {code}
 
 @pytest.fixture
 def folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
-    """Where programs go, on a machine that can use conda-forge's; `micromamba` is the test's."""
+    """Return the install directory, and prepare PATH for a fake `micromamba`."""
     (tmp_path / "path").mkdir()
     monkeypatch.setenv("PATH", f"{tmp_path / 'path'}:/usr/bin:/bin")
     monkeypatch.setattr(conda, "at_hand", lambda: True)
-    made = tmp_path / "made"
-    made.mkdir()
-    return made
+    target = tmp_path / "made"
+    target.mkdir()
+    return target
 
 
 def _micromamba(folder: Path, content: str = TOOL.decode(), code: int = 0) -> None:
@@ -38,25 +38,25 @@ def _micromamba(folder: Path, content: str = TOOL.decode(), code: int = 0) -> No
     script.chmod(0o755)
 
 
-def test_what_is_known_is_put_there_and_nothing_else(folder: Path) -> None:
+def test_fetch_installs_only_the_pinned_files(folder: Path) -> None:
     _micromamba(folder)
-    conda.fetch(KNOWN, folder)
+    conda.fetch(PINNED, folder)
     assert [f.name for f in folder.iterdir()] == ["tool"]
 
 
 @pytest.mark.parametrize(
-    ("content", "code", "says"),
+    ("content", "code", "message"),
     [("something else", 0, "SHA-256"), (TOOL.decode(), 1, "micromamba")],
     ids=["another file", "no package"],
 )
-def test_anything_else_leaves_nothing(folder: Path, content: str, code: int, says: str) -> None:
+def test_failed_fetch_leaves_no_files(folder: Path, content: str, code: int, message: str) -> None:
     _micromamba(folder, content, code)
-    with pytest.raises(DevError, match=says):
-        conda.fetch(KNOWN, folder)
+    with pytest.raises(DevError, match=message):
+        conda.fetch(PINNED, folder)
     assert not list(folder.iterdir())
 
 
-def test_a_program_is_compiled_where_it_does_not_come_ready_made(folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_program_is_compiled_if_the_prebuilt_one_is_rejected(folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     def compiled(program: programs.Program, half: Path) -> None:
         (half / program.name).write_text("compiled")
 
@@ -64,7 +64,7 @@ def test_a_program_is_compiled_where_it_does_not_come_ready_made(folder: Path, m
     monkeypatch.setattr(programs, "BIN", folder)
     monkeypatch.setattr(programs, "CACHE", folder.parent)
     monkeypatch.setattr(programs, "_compile", compiled)
-    tool = programs.Program("tool", "no time", module="example.com/tool", ready=KNOWN)
+    tool = programs.Program("tool", "no time", module="example.com/tool", ready=PINNED)
     monkeypatch.setattr(programs, "PROGRAMS", {"tool": tool})
     assert programs.ensure("tool").read_text() == "compiled"
 
@@ -74,7 +74,7 @@ def test_a_program_is_compiled_where_it_does_not_come_ready_made(folder: Path, m
     [("echo packaged", "packaged"), ("exit 127", "compiled"), (None, "compiled")],
     ids=["packaged etcd", "packaged etcd does not run", "no packaged etcd"],
 )
-def test_kubernetes_components_are_called_by_their_names(
+def test_kubebox_dispatches_to_components_by_name(
     folder: Path, monkeypatch: pytest.MonkeyPatch, debians_etcd: str | None, used: str
 ) -> None:
     def packaged(package: str, path: str, half: Path, *, suite: str) -> None:
@@ -98,6 +98,6 @@ def test_kubernetes_components_are_called_by_their_names(
     monkeypatch.setattr(debian, "fetch", packaged)
     monkeypatch.setattr(programs, "_compile", compiled)
     kubebox = programs.ensure("kubebox")
-    said = subprocess.check_output([kubebox, "kubelet", "--root-dir", "a b"], text=True)
-    assert said == "kubelet --root-dir a b\n"
+    output = subprocess.check_output([kubebox, "kubelet", "--root-dir", "a b"], text=True)
+    assert output == "kubelet --root-dir a b\n"
     assert subprocess.check_output([kubebox, "etcd"], text=True).strip() == used

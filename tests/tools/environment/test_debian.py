@@ -1,4 +1,4 @@
-"""A program out of a Debian package: alone, or not at all."""
+"""Extracting a single program from a Debian package."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from dev.machine.hostconfig import Archives
 from dev.toolchain import debian
 
 LISTED = "listed"
-"""A file beside the programs: apt-get has its list of packages."""
+"""The marker file that the fake `apt-get update` creates."""
 APT = f"""#!/bin/sh
 here=$(dirname "$0")
 [ "$1" = update ] && touch "$here/{LISTED}"
@@ -27,7 +27,7 @@ mkdir -p "$3/usr/bin" "$3/etc/init.d" && echo tool >"$3/usr/bin/tool"
 
 @pytest.fixture
 def machine(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
-    """Its programs are the test's."""
+    """Put fake `apt-get` and `dpkg-deb` programs on PATH, and return their directory."""
     path = tmp_path / "path"
     path.mkdir()
     monkeypatch.setenv("PATH", f"{path}:/usr/bin:/bin")
@@ -39,27 +39,27 @@ def machine(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
 
 
 @pytest.mark.parametrize("listed", [True, False])
-def test_the_program_comes_alone_whether_or_not_packages_were_listed(machine: Path, *, listed: bool) -> None:
+def test_fetch_extracts_only_the_program_with_or_without_package_lists(machine: Path, *, listed: bool) -> None:
     if listed:
         (machine / LISTED).touch()
-    made = machine.parent / "made"
-    debian.fetch("tools", "usr/bin/tool", made)
-    assert [f.name for f in made.iterdir()] == ["tool"]
+    target = machine.parent / "made"
+    debian.fetch("tools", "usr/bin/tool", target)
+    assert [f.name for f in target.iterdir()] == ["tool"]
 
 
 @pytest.mark.parametrize(
-    ("path", "says"), [("usr/bin/other", "not as expected"), ("usr/bin/tool", "no package")], ids=["no file", "none"]
+    ("path", "message"), [("usr/bin/other", "not as expected"), ("usr/bin/tool", "no package")], ids=["no file", "none"]
 )
-def test_what_is_not_there_leaves_nothing(machine: Path, path: str, says: str) -> None:
-    if says == "no package":
+def test_missing_package_or_file_leaves_no_files(machine: Path, path: str, message: str) -> None:
+    if message == "no package":
         (machine / "apt-get").write_text(APT.replace("touch", "true"))
-    made = machine.parent / "made"
-    with pytest.raises(DevError, match=says):
-        debian.fetch("tools", path, made)
-    assert not list(made.iterdir())
+    target = machine.parent / "made"
+    with pytest.raises(DevError, match=message):
+        debian.fetch("tools", path, target)
+    assert not list(target.iterdir())
 
 
-def test_where_there_is_no_apt_it_is_said(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_missing_apt_is_reported(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("PATH", str(tmp_path))
     with pytest.raises(DevError, match="no Debian"):
         debian.fetch("tools", "usr/bin/tool", tmp_path)
@@ -68,11 +68,11 @@ def test_where_there_is_no_apt_it_is_said(tmp_path: Path, monkeypatch: pytest.Mo
 @pytest.mark.skipif(not shutil.which("apt-get"), reason="needs apt")
 def test_an_unsigned_archive_is_refused(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     archive = tmp_path / "archive"
-    made = tmp_path / "made"
+    target = tmp_path / "made"
     tree = tmp_path / "tree"
     architecture = run("dpkg", "--print-architecture").strip()
     index = archive / f"dists/other/main/binary-{architecture}/Packages"
-    for folder in (index.parent, made, tree / "DEBIAN", tree / "usr/bin"):
+    for folder in (index.parent, target, tree / "DEBIAN", tree / "usr/bin"):
         folder.mkdir(parents=True)
     control = "Package: tools\nVersion: 1\nArchitecture: all\n"
     (tree / "DEBIAN/control").write_text(control)
@@ -84,10 +84,10 @@ def test_an_unsigned_archive_is_refused(tmp_path: Path, monkeypatch: pytest.Monk
     )
     monkeypatch.setattr(debian, "debian_archives", lambda: Archives(f"copy:{archive}"))
     with pytest.raises(DevError):
-        debian.fetch("tools", "usr/bin/tool", made, suite="other")
-    assert not list(made.iterdir())
+        debian.fetch("tools", "usr/bin/tool", target, suite="other")
+    assert not list(target.iterdir())
 
     # The missing signature is the only obstacle.
     monkeypatch.setattr(debian, "KEYRING", f"{debian.KEYRING} trusted=yes")
-    debian.fetch("tools", "usr/bin/tool", made, suite="other")
-    assert (made / "tool").read_text() == "tool"
+    debian.fetch("tools", "usr/bin/tool", target, suite="other")
+    assert (target / "tool").read_text() == "tool"

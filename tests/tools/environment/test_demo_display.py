@@ -1,4 +1,4 @@
-"""What a person sees of the demo: nothing hidden when it fails, no escape codes where no terminal is."""
+"""The demo's output shows failures, and uses escape codes only on a terminal."""
 
 from __future__ import annotations
 
@@ -35,23 +35,23 @@ def test_a_log_gets_plain_lines_with_times_and_results() -> None:
     assert "what came out" in text.split("Second ...")[1]
 
 
-def test_a_failed_step_says_so_and_the_error_goes_on() -> None:
+def test_failed_step_is_shown_and_its_error_propagates() -> None:
     out = io.StringIO()
     shown = Display(1, out)
 
-    def doomed() -> None:
-        with shown.step("Doomed") as step:
+    def failing_step() -> None:
+        with shown.step("Broken") as step:
             step.result = "not to be shown"
             raise RuntimeError
 
     with pytest.raises(RuntimeError):
-        doomed()
+        failing_step()
     assert "failed" in out.getvalue()
     assert "not to be shown" not in out.getvalue()
     assert shown.finished == []
 
 
-def test_a_long_step_gives_a_sign_of_life(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_long_step_prints_progress(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(display, "QUIET", 0.01)
     monkeypatch.setattr(display, "EVERY", 0.01)
     out = io.StringIO()
@@ -65,7 +65,7 @@ def test_a_long_step_gives_a_sign_of_life(monkeypatch: pytest.MonkeyPatch) -> No
 
 
 @pytest.mark.parametrize(("no_color", "coloured"), [("", True), ("1", False)])
-def test_colour_on_a_terminal_unless_the_user_does_not_want_it(
+def test_colour_is_used_only_on_a_terminal_without_no_color(
     monkeypatch: pytest.MonkeyPatch, no_color: str, coloured: bool
 ) -> None:
     monkeypatch.setenv("NO_COLOR", no_color)

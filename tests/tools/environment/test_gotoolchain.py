@@ -1,4 +1,4 @@
-"""An old Go, such as Debian 12 has, brings one that can build the programs."""
+"""An old Go, such as Debian 12's, downloads a toolchain that can build the programs."""
 
 from __future__ import annotations
 
@@ -57,7 +57,7 @@ def test_an_old_go_fetches_a_newer_one_once(tmp_path: Path, cache: Path, monkeyp
         (tmp_path / "go").write_text((tmp_path / "go").read_text().replace("mod)", "mod) exit 1;;\nnever)"))
 
 
-def test_a_go_that_fetches_by_itself_is_left_to_it(tmp_path: Path, cache: Path) -> None:
+def test_go_with_automatic_toolchain_downloads_is_used_as_is(tmp_path: Path, cache: Path) -> None:
     _install(tmp_path, 21)
     gotoolchain.put_on_path()
     assert shutil.which("go") == str(tmp_path / "go")

@@ -1,4 +1,4 @@
-"""A port that a test has is nobody else's, also while the server of that test is away for a moment."""
+"""A test's port stays reserved, even while its server restarts."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from dev.machine import ports
 ADDRESS = "127.0.0.1"
 
 
-def test_a_server_listens_where_the_port_is_kept_and_comes_back_there() -> None:
+def test_server_can_listen_repeatedly_on_a_reserved_port() -> None:
     port = ports.free_port(ADDRESS)
     for _ in range(2):
         # With SO_REUSEADDR, as Go's and asyncio's servers.
@@ -22,14 +22,14 @@ def test_a_server_listens_where_the_port_is_kept_and_comes_back_there() -> None:
             server.accept()[0].close()
 
 
-def test_no_other_process_is_given_it(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_reserved_port_is_not_allocated_again(monkeypatch: pytest.MonkeyPatch) -> None:
     port = ports.free_port(ADDRESS)
-    asks = f"""
+    script = f"""
 from dev.machine import ports
 ports.RANGE = ({port}, {port + 1})
 ports.free_port("{ADDRESS}")
 """
-    done = subprocess.run([sys.executable, "-c", asks], check=False, capture_output=True, text=True, timeout=60)
+    done = subprocess.run([sys.executable, "-c", script], check=False, capture_output=True, text=True, timeout=60)
     assert "is free" in done.stderr
     monkeypatch.setattr(ports, "RANGE", (port, port + 1))
     with pytest.raises(DevError, match="is free"):

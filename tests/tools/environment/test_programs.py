@@ -1,4 +1,4 @@
-"""After the set-up a person's shell has a kubectl, as the README's commands want it."""
+"""Set-up builds the programs, and provides the kubectl that the README's commands need."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from dev.host import DevError
 from dev.toolchain import programs
 
 
-def test_the_shell_that_was_told_the_exports_has_kubectl(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_printed_exports_put_kubectl_on_the_path(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     cache = tmp_path / "my cache"
     binaries = cache / "bin"
     binaries.mkdir(parents=True)
@@ -27,7 +27,7 @@ def test_the_shell_that_was_told_the_exports_has_kubectl(tmp_path: Path, monkeyp
     monkeypatch.setattr(programs, "ensure", lambda name: binaries / name)
     monkeypatch.setattr(kubectl, "CACHE", cache)
     monkeypatch.setattr(sys, "argv", ["programs"])
-    monkeypatch.setenv("PATH", str(tmp_path))  # that of a machine without one
+    monkeypatch.setenv("PATH", str(tmp_path))  # a machine without kubectl
     programs.main()
     lines = [*kubectl.exports(Path("/k")), "kubectl get 'a b'"]
     assert subprocess.check_output(["/bin/sh", "-c", "\n".join(lines)], text=True) == "/k kubectl get a b\n"

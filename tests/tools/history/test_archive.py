@@ -1,4 +1,4 @@
-"""What a history run calls a hole in the archive."""
+"""Detection of gaps in the WAL archive during history runs."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The checkers of the history tests: what a correct database may show passes, and each kind of wrong is found."""
+"""The history checkers accept correct histories and detect each kind of anomaly."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ def txn(number: int, span: tuple[int, int | None], *steps: Any, how: Outcome = "
     return op(number, span, [list(s) for s in steps], workload="append-ser", kind="txn", how=how)
 
 
-def judge(ops: list[Op], final: dict[str, list[int]], *, serializable: bool = True) -> Verdict:
+def check_appends(ops: list[Op], final: dict[str, list[int]], *, serializable: bool = True) -> Verdict:
     return append.check(ops, final, workload="append-ser", serializable=serializable)
 
 
@@ -40,14 +40,14 @@ def judge(ops: list[Op], final: dict[str, list[int]], *, serializable: bool = Tr
 
 def serial_sets(rng: random.Random) -> tuple[list[Op], list[int]]:
     ops = []
-    there = []
+    present = []
     for number in range(1, rng.randint(2, 40)):
         how = rng.choice(OUTCOMES)
         if how == "ok" or (how == "info" and rng.random() < 0.5):
-            there.append(number)
+            present.append(number)
         ended = number * 10 + rng.randint(1, 40) if how != "info" or rng.random() < 0.5 else None
         ops.append(op(number, (number * 10, ended), number, workload="set", kind="add", how=how))
-    return ops, there
+    return ops, present
 
 
 def serial_registers(rng: random.Random) -> list[Op]:
@@ -65,7 +65,7 @@ def serial_registers(rng: random.Random) -> list[Op]:
             how = rng.choice(OUTCOMES)
             if how == "ok" or (how == "info" and rng.random() < 0.5):
                 value = written
-            # The one writer begins when its last write is over.
+            # The single writer starts only after its previous write has ended.
             begun = max([now - before, *(o.ended or o.invoked for o in ops if o.kind == "write")])
             ended = None if how == "info" else max(now, begun) + after
             now = max(now, begun)
@@ -123,8 +123,8 @@ def snapshots(rng: random.Random, *, serial: bool) -> tuple[list[Op], dict[str, 
 
 @given(SEEDS)
 def test_a_correct_set_passes(seed: int) -> None:
-    ops, there = serial_sets(random.Random(seed))
-    found = sets.check(ops, there, workload="set")
+    ops, present = serial_sets(random.Random(seed))
+    found = sets.check(ops, present, workload="set")
     assert found.violations == ()
     assert found.lost == 0
 
@@ -138,33 +138,33 @@ def test_correct_registers_pass(seed: int) -> None:
 @settings(deadline=None)
 def test_a_serial_history_passes_as_serializable(seed: int) -> None:
     ops, final = snapshots(random.Random(seed), serial=True)
-    assert judge(ops, final).violations == ()
+    assert check_appends(ops, final).violations == ()
 
 
 @given(SEEDS)
 @settings(deadline=None)
 def test_snapshot_isolation_passes_as_repeatable_read(seed: int) -> None:
     ops, final = snapshots(random.Random(seed), serial=False)
-    assert judge(ops, final, serializable=False).violations == ()
+    assert check_appends(ops, final, serializable=False).violations == ()
 
 
-# --- wrong ones ---------------------------------------------------------------------------------------------------
+# --- anomalies ----------------------------------------------------------------------------------------------------
 
 
 @given(SEEDS)
 def test_a_lost_element_of_a_set_is_found(seed: int) -> None:
     rng = random.Random(seed)
-    ops, there = serial_sets(rng)
+    ops, present = serial_sets(rng)
     acknowledged = [o.value for o in ops if o.ok]
     if not acknowledged:
         return
-    gone = rng.choice(acknowledged)
-    found = sets.check(ops, [v for v in there if v != gone], workload="set")
+    lost = rng.choice(acknowledged)
+    found = sets.check(ops, [v for v in present if v != lost], workload="set")
     assert rules(found) == {"lost"}
     assert found.lost == 1
 
 
-def test_a_set_with_a_refused_a_foreign_and_a_double_element() -> None:
+def test_set_check_detects_rejected_unexpected_and_duplicate_elements() -> None:
     ops = [op(n, (n, n + 5), n, workload="set", kind="add", how="fail" if n == 2 else "ok") for n in (1, 2, 3)]
     assert rules(sets.check(ops, [1, 3], workload="set")) == set()
     assert rules(sets.check(ops, [1, 2, 3], workload="set")) == {"undead"}
@@ -189,16 +189,18 @@ def test_a_stale_read_is_found(seed: int) -> None:
 @pytest.mark.parametrize(
     ("how", "begun", "value", "rule"),
     [
-        ("ok", 25, 2, None),  # the write is under way: both values are right
+        ("ok", 25, 2, None),  # concurrent with the write: both values are valid
         ("ok", 25, 1, None),
         ("ok", 35, 1, "stale"),
-        ("ok", 15, 2, "from-nowhere"),  # before it was even begun
+        ("ok", 15, 2, "from-nowhere"),  # before the write started
         ("fail", 35, 2, "from-nowhere"),
         ("info", 35, 2, None),
         ("info", 35, 1, None),
     ],
 )
-def test_what_a_read_may_show(how: Outcome, begun: int, value: int, rule: str | None) -> None:
+def test_valid_read_values_depend_on_write_timing_and_outcome(
+    how: Outcome, begun: int, value: int, rule: str | None
+) -> None:
     ops = [
         op(1, (1, 5), [1, 1], workload="register", kind="write"),
         op(2, (20, 30), [1, 2], workload="register", kind="write", how=how),
@@ -210,14 +212,14 @@ def test_what_a_read_may_show(how: Outcome, begun: int, value: int, rule: str | 
 @pytest.mark.parametrize(
     ("how", "seen", "rule"),
     [
-        ("info", None, None),  # the write that was given up took effect last
-        ("info", (15, 19), "stale"),  # it had, before the second was begun, and was replaced by it
-        ("info", (22, 24), None),  # while the second was under way: before it, or after it
+        ("info", None, None),  # the abandoned write took effect last
+        ("info", (15, 19), "stale"),  # it was visible before the second write, which replaced it
+        ("info", (22, 24), None),  # concurrent with the second write: either order is valid
         ("info", (34, 36), None),
         ("ok", None, "stale"),
     ],
 )
-def test_a_write_that_was_given_up_may_come_late_and_once(
+def test_abandoned_write_may_take_effect_late_but_only_once(
     how: Outcome, seen: tuple[int, int] | None, rule: str | None
 ) -> None:
     ops = [
@@ -236,7 +238,7 @@ def test_a_write_that_was_given_up_may_come_late_and_once(
 
 
 @pytest.mark.parametrize(("begun", "rule"), [(39, None), (41, "stale")])
-def test_a_bounded_read_may_be_so_old_and_no_older(begun: int, rule: str | None) -> None:
+def test_bounded_read_is_stale_only_beyond_the_bound(begun: int, rule: str | None) -> None:
     ops = [
         op(1, (1, 5), [1, 1], workload="register", kind="write"),
         op(2, (20, 30), [1, 2], workload="register", kind="write"),
@@ -246,7 +248,7 @@ def test_a_bounded_read_may_be_so_old_and_no_older(begun: int, rule: str | None)
     assert rules(register.check(ops)) == {"stale"}
 
 
-def test_what_was_read_once_does_not_go_away() -> None:
+def test_value_that_disappears_after_a_read_is_detected() -> None:
     ops = [
         op(1, (1, None), [1, 1], workload="register", kind="write", how="info"),
         op(2, (10, 12), [1, 1], workload="register", kind="read"),
@@ -286,12 +288,12 @@ def test_a_correct_bank_passes_and_a_wrong_one_does_not(seed: int) -> None:
     torn = op(5000, (1, 2), {str(a): b for a, b in half.items()}, workload="bank", kind="read")
     assert rules(bank.check([*ops, torn], final)) == {"sum"}
     if final.ledger and any(o.ok and o.kind == "transfer" and o.value[0] == final.ledger[-1][0] for o in ops):
-        # A whole transaction gone: the sums are right, only the ledger knows.
+        # If an entire transaction is lost, the sums still match and only the ledger reveals it.
         _, source, target, amount = final.ledger[-1]
-        back = Counter(final.balances)
-        back[source] += amount
-        back[target] -= amount
-        assert rules(bank.check(ops, bank.Final(dict(back), final.ledger[:-1]))) == {"lost"}
+        reverted = Counter(final.balances)
+        reverted[source] += amount
+        reverted[target] -= amount
+        assert rules(bank.check(ops, bank.Final(dict(reverted), final.ledger[:-1]))) == {"lost"}
 
 
 @given(SEEDS)
@@ -303,7 +305,7 @@ def test_a_lost_append_is_found(seed: int) -> None:
     if not acknowledged:
         return
     name, value = rng.choice(acknowledged)
-    found = judge(ops, {**final, name: [v for v in final[name] if v != value]})
+    found = check_appends(ops, {**final, name: [v for v in final[name] if v != value]})
     assert "lost" in rules(found)
     assert found.lost == 1
 
@@ -318,21 +320,21 @@ def test_a_read_of_a_refused_transaction_is_found(seed: int) -> None:
         return
     index = rng.choice(writers)
     ops[index] = replace(ops[index], outcome="fail")
-    assert "G1a" in rules(judge(ops, final))
+    assert "G1a" in rules(check_appends(ops, final))
 
 
 @given(SEEDS)
 @settings(deadline=None)
 def test_a_snapshot_from_before_an_acknowledged_transaction_is_found(seed: int) -> None:
-    """What a deposed primary shows."""
+    """A deposed primary would serve such a snapshot."""
     ops, final = snapshots(random.Random(seed), serial=True)
     late = max(o.ended or o.invoked for o in ops) + 1
     fresh = txn(900, (late, late + 1), ["a", "x", 900])
     ended = {**final, "x": [*final.get("x", []), 900]}
     good = txn(901, (late + 5, late + 6), ["r", "x", ended["x"]])
     bad = txn(901, (late + 5, late + 6), ["r", "x", final.get("x", [])])
-    assert judge([*ops, fresh, good], ended).violations == ()
-    assert rules(judge([*ops, fresh, bad], ended)) == {"G-single-realtime"}
+    assert check_appends([*ops, fresh, good], ended).violations == ()
+    assert rules(check_appends([*ops, fresh, bad], ended)) == {"G-single-realtime"}
     span = [(late + 5, late + 9)]
     allowed = append.check([*ops, fresh, bad], ended, workload="append-ser", serializable=True, stale_allowed=span)
     assert allowed.violations == ()
@@ -401,20 +403,20 @@ def test_a_snapshot_from_before_an_acknowledged_transaction_is_found(seed: int) 
     ],
     ids=lambda v: v if isinstance(v, str) else "",
 )
-def test_each_anomaly_has_its_name(rule: str, ops: list[Op], final: dict[str, list[int]]) -> None:
-    assert rule in rules(judge(ops, final))
+def test_each_anomaly_is_reported_under_its_rule(rule: str, ops: list[Op], final: dict[str, list[int]]) -> None:
+    assert rule in rules(check_appends(ops, final))
 
 
 def test_write_skew_is_allowed_under_repeatable_read() -> None:
     ops = [txn(1, (1, 9), ["r", "x", []], ["a", "y", 1]), txn(2, (1, 9), ["r", "y", []], ["a", "x", 2])]
-    assert judge(ops, {"x": [2], "y": [1]}, serializable=False).violations == ()
+    assert check_appends(ops, {"x": [2], "y": [1]}, serializable=False).violations == ()
 
 
 # --- the parts ----------------------------------------------------------------------------------------------------
 
 
 @given(st.dictionaries(st.integers(0, 9), st.sets(st.integers(0, 9), max_size=4), max_size=10))
-def test_components_are_those_that_reach_each_other(graph: dict[int, set[int]]) -> None:
+def test_components_contain_exactly_the_mutually_reachable_nodes(graph: dict[int, set[int]]) -> None:
     nodes = set(graph) | {t for targets in graph.values() for t in targets}
     on_cycle = {n for n in nodes if path(graph, n, n) is not None}
     groups = components(graph)
@@ -424,7 +426,7 @@ def test_components_are_those_that_reach_each_other(graph: dict[int, set[int]]) 
         assert all(path(graph, a, b) is not None for a in group for b in group)
 
 
-def test_a_log_is_read_back_and_what_never_ended_is_unknown() -> None:
+def test_log_is_parsed_and_unfinished_operations_are_indeterminate() -> None:
     lines = [
         invocation(1, 0, "set", "add", 10, 7),
         invocation(2, 1, "register", "read", 11, [1, None]),

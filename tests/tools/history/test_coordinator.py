@@ -1,4 +1,4 @@
-"""Who runs an election is told from the logs of transitions, as they are written."""
+"""Identifying an election's coordinator from the live transition logs."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ def test_the_candidate_is_killed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch
     for pid, name in enumerate(("b", "c")):
         logs[name] = tmp_path / "node1" / "podlogs" / f"history_{name}_uid-{name}" / "postgres" / "0.log"
         logs[name].parent.mkdir(parents=True)
-        logs[name].write_text(f"{MARK}{render(replace(LINE, event=step, holder='b-2'))}\n")  # of a former election
+        logs[name].write_text(f"{MARK}{render(replace(LINE, event=step, holder='b-2'))}\n")  # from an earlier election
         agents.append((Place(name, f"uid-{name}", "node1", None), [Process(pid, 1, 0, "python")]))
 
     def write(name: str, line: LoggedTransition) -> None:
@@ -43,13 +43,13 @@ def test_the_candidate_is_killed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch
     write("b", LINE)
     assert killed == []
     write("c", replace(LINE, member="c-3"))
-    write("b", TAKE)  # sees it, and is not the one
+    write("b", TAKE)  # b only observes the takeover
     write("c", replace(TAKE, member="c-3"))
     hunt.end()
     assert killed == [1]
 
 
-def test_who_promised_last_is_told_by_the_agents_clocks(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_last_promise_is_determined_by_agent_timestamps(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     killed: list[int] = []
     monkeypatch.setattr(coordinator, "send", lambda found, _: killed.extend(p.pid for p in found))
     files = {}
@@ -60,7 +60,7 @@ def test_who_promised_last_is_told_by_the_agents_clocks(tmp_path: Path, monkeypa
     agents = [(Place(n, f"uid-{n}", "node1", None), [Process(i, 1, 0, "python")]) for i, n in enumerate(files)]
     monkeypatch.setattr(coordinator.threading.Thread, "start", lambda _: None)
     hunt = Hunt(tmp_path, agents, "promise")
-    for name, at in (("b", 1.2), ("c", 1.1)):  # both are there at the first look
+    for name, at in (("b", 1.2), ("c", 1.1)):  # both lines exist before the first poll
         line = format_line(at, "info", "matriarch.transition", render(LINE))
         files[name].write_text(f"2026-12-01T12:00:02Z stderr F {line}\n")
     hunt._run()

@@ -1,4 +1,4 @@
-"""The parts of a history run that need no cluster: the schedule, the errors, processes' names, the figures."""
+"""The parts of a history run that need no cluster: schedules, error classes, process titles and reports."""
 
 from __future__ import annotations
 
@@ -25,37 +25,37 @@ SEEDS = st.integers(0, 2**31)
 
 
 @given(SEEDS, st.integers(0, 50))
-def test_the_same_seed_strikes_the_same(seed: int, index: int) -> None:
+def test_same_seed_gives_the_same_schedule(seed: int, index: int) -> None:
     one = schedule.piece(seed, index, FAULTS, rounds=4, pairs=0.5)
     assert one == schedule.piece(seed, index, FAULTS, rounds=4, pairs=0.5)
     assert len(one) == 4
 
 
 @given(SEEDS)
-def test_every_round_can_be_carried_out(seed: int) -> None:
+def test_every_scheduled_round_is_valid(seed: int) -> None:
     for planned in schedule.piece(seed, 0, FAULTS, rounds=10, pairs=0.8):
-        faults = [FAULTS[b.fault] for b in planned.blows]
-        for blow, fault in zip(planned.blows, faults, strict=True):
-            assert blow.role in fault.roles
-            assert fault.hold[0] <= blow.hold <= fault.hold[1]
-        assert len({(b.fault, b.role) for b in planned.blows}) == len(planned.blows)
+        faults = [FAULTS[b.fault] for b in planned.injections]
+        for injection, fault in zip(planned.injections, faults, strict=True):
+            assert injection.role in fault.roles
+            assert fault.hold[0] <= injection.hold <= fault.hold[1]
+        assert len({(b.fault, b.role) for b in planned.injections}) == len(planned.injections)
         assert not (any(f.takes_api for f in faults) and any(f.needs_api for f in faults))
 
 
-def test_over_time_every_fault_and_many_pairs_come() -> None:
+def test_long_schedule_covers_all_default_faults_and_many_pairs() -> None:
     chosen = {n: f for n, f in FAULTS.items() if f.by_default}
     rounds = [r for i in range(100) for r in schedule.piece(7, i, chosen, rounds=3, pairs=0.5)]
-    assert {b.fault for r in rounds for b in r.blows} == set(chosen)
-    assert len({r.name for r in rounds if len(r.blows) == 2}) > 100
+    assert {b.fault for r in rounds for b in r.injections} == set(chosen)
+    assert len({r.name for r in rounds if len(r.injections) == 2}) > 100
     assert not chosen.keys() & {"lease-delete", "etcd-restore"}
 
 
-class Told(asyncpg.PostgresError):
+class FakeServerError(asyncpg.PostgresError):
     pass
 
 
-def told(state: str) -> asyncpg.PostgresError:
-    error = Told("told")
+def server_error(state: str) -> asyncpg.PostgresError:
+    error = FakeServerError("error")
     error.sqlstate = state
     return error
 
@@ -63,27 +63,27 @@ def told(state: str) -> asyncpg.PostgresError:
 @pytest.mark.parametrize(
     ("error", "sent", "outcome"),
     [
-        (told("23505"), True, "fail"),
-        (told("40001"), True, "fail"),
-        (told("25006"), True, "fail"),
-        (told("57014"), True, "fail"),
-        (told("57P01"), True, "info"),  # the commit may have been local already
-        (told("57P02"), True, "info"),
-        (told("XX000"), True, "info"),
-        (told("58030"), True, "info"),
+        (server_error("23505"), True, "fail"),
+        (server_error("40001"), True, "fail"),
+        (server_error("25006"), True, "fail"),
+        (server_error("57014"), True, "fail"),
+        (server_error("57P01"), True, "info"),  # the commit may have been local already
+        (server_error("57P02"), True, "info"),
+        (server_error("XX000"), True, "info"),
+        (server_error("58030"), True, "info"),
         (asyncpg.ConnectionDoesNotExistError("closed"), True, "info"),
         (asyncpg.InterfaceError("closed"), True, "info"),
         (ConnectionResetError(), True, "info"),
         (SlowError(), True, "info"),
         (ConnectionResetError(), False, "fail"),  # the commit was never sent
-        (told("57P01"), False, "fail"),
+        (server_error("57P01"), False, "fail"),
     ],
 )
-def test_an_error_is_certain_or_unknown(error: Exception, sent: bool, outcome: str) -> None:
+def test_errors_are_classified_as_failed_or_indeterminate(error: Exception, sent: bool, outcome: str) -> None:
     assert outcome_of(error, sent=sent) == outcome
 
 
-def test_processes_are_told_apart_by_what_they_call_themselves() -> None:
+def test_processes_are_identified_by_title() -> None:
     titles = (
         "/usr/lib/postgresql/17/bin/postgres -D /var/lib/matriarch/pgdata",
         "postgres: orders-1: checkpointer",
@@ -106,7 +106,7 @@ def write(ended: int, how: str = "ok", kind: str = "add") -> Op:
 def test_an_outage_is_the_longest_gap_between_writes() -> None:
     ops = [write(t) for t in (1, 2, 9, 10, 30)] + [write(5, "info"), write(6, kind="read")]
     assert outage(ops, after=int(2.5 * SECOND), until=11 * SECOND) == 7.0
-    assert outage(ops, after=int(9.5 * SECOND), until=25 * SECOND) == 15.0  # nothing came back by then
+    assert outage(ops, after=int(9.5 * SECOND), until=25 * SECOND) == 15.0  # writes had not resumed by then
     assert outage(ops, after=int(9.5 * SECOND), until=int(10.5 * SECOND)) == 1.0
 
 
@@ -124,8 +124,8 @@ def result(index: int, *rounds: tuple[str, float], **more: Any) -> dict[str, Any
         }
         for f, o in rounds
     ]
-    whole = {"seed": 1, "index": index, "seconds": 60.0, "rounds": entries, "lost": 0, "violations": [], "stuck": ""}
-    return {**whole, "kept": "", **more}
+    defaults = {"seed": 1, "index": index, "seconds": 60.0, "rounds": entries, "lost": 0, "violations": [], "stuck": ""}
+    return {**defaults, "kept": "", **more}
 
 
 def test_the_table_has_a_line_for_each_fault_and_one_for_all() -> None:
@@ -145,13 +145,13 @@ def test_the_table_has_a_line_for_each_fault_and_one_for_all() -> None:
     assert "not" not in table([])
 
 
-def test_a_torn_state_file_is_read_to_its_last_whole_line(tmp_path: Path) -> None:
+def test_incomplete_last_line_of_the_state_file_is_skipped(tmp_path: Path) -> None:
     file = tmp_path / "7.jsonl"
     assert read(file) == []
     file.write_text('{"index": 0}\n{"index": 1}\n{"ind')
     assert [r["index"] for r in read(file)] == [0, 1]
 
 
-def test_every_pair_of_faults_is_judged_alike_from_both_sides() -> None:
+def test_fault_compatibility_is_symmetric() -> None:
     for a, b in itertools.product(FAULTS.values(), repeat=2):
         assert schedule.compatible(a, b) == schedule.compatible(b, a)

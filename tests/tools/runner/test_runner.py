@@ -261,7 +261,7 @@ def test_that_takes_long(server):
 
 @pytest.fixture
 def interruptible() -> Iterator[None]:
-    """What a script starts in its background ignores Ctrl-C, and so would these tests."""
+    """Restore SIGINT handling, which is disabled if a script started pytest in the background."""
     before = signal.signal(signal.SIGINT, signal.default_int_handler)
     yield
     signal.signal(signal.SIGINT, before)
