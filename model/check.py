@@ -1,4 +1,4 @@
-"""Checks the protocol's model, and that the model sees broken rules.
+"""Model-check the protocol, and verify that the model detects broken rules.
 
     python -m model.check                 everything: configurations that must hold, mutants that must be caught
     python -m model.check --quick         the subset for every test run, under a minute
@@ -29,20 +29,20 @@ from model.configurations import CONFIGURATIONS, MUTANTS, Configuration, Mutant
 
 HERE = Path(__file__).parent
 MEMORY = 2500
-"""MB that one run may take; two run side by side."""
+"""Memory limit per run in MB. Two run in parallel."""
 DEPTH = 3_000_000
 
 
-BUILD_LIMIT = 900  # s; seconds where nothing else runs
+BUILD_LIMIT = 900  # seconds; an idle machine needs only a few
 
 
 class ModelError(Exception):
-    """The model could not be built, or its checker said nothing that is understood."""
+    """The model could not be built, or the checker's output could not be parsed."""
 
 
 @dataclass(frozen=True, slots=True)
 class Run:
-    """One thing to check: a file with its switches, and what must come out."""
+    """A model file and its preprocessor switches. `broken` means that a counterexample is expected."""
 
     name: str
     file: str
@@ -54,7 +54,7 @@ class Run:
 
 @dataclass(frozen=True, slots=True)
 class Result:
-    """`error`: the checker found a counterexample, None when it did not end. `seconds` are the processor's."""
+    """`error` is whether a counterexample was found, or None for an incomplete search. `seconds` is CPU time."""
 
     run: Run
     error: bool | None
@@ -77,7 +77,7 @@ class Result:
 
 
 def runs(names: Sequence[str] = (), *, quick: bool = False) -> list[Run]:
-    """All runs, the quick ones, or the named ones. Raises ModelError for a name that nothing has."""
+    """All runs, the quick ones, or the named ones. Raises ModelError for an unknown name."""
     by_name = {c.name: c for c in CONFIGURATIONS}
     found = [_run_of(c, None) for c in CONFIGURATIONS if not quick or c.quick]
     found += [_run_of(by_name[m.configuration], m) for m in MUTANTS if not quick or m.quick]
@@ -104,16 +104,16 @@ def check(run: Run) -> Result:
         folder = Path(name)
         source = str(shutil.copy(HERE / run.file, folder))
         switches = [f"-D{d}" for d in run.defines]
-        _built(("spin", *switches, "-a", source), folder)
+        _build(("spin", *switches, "-a", source), folder)
         flags = ("-O2", "-w", "-DSAFETY", "-DNOFAIR", "-DCOLLAPSE", "-DVECTORSZ=1024", f"-DMEMLIM={MEMORY}")
-        _built((os.environ.get("CC", "cc"), *flags, "-o", "pan", "pan.c"), folder)
-        text, seconds, code = _searched(folder, run.limit)
+        _build((os.environ.get("CC", "cc"), *flags, "-o", "pan", "pan.c"), folder)
+        text, seconds, code = _search(folder, run.limit)
         if code == -signal.SIGXCPU:
             return Result(run, None, 0, seconds, note=f"more than {run.limit:.0f} s")
         errors = re.search(r"errors: (\d+)", text)
         states = re.search(r"(\d+) states, stored", text)
         if errors is None or states is None:
-            raise ModelError(f"{run.name}: the checker ended with {code} and said {text[-500:]!r}")
+            raise ModelError(f"{run.name}: the checker ended with {code} and printed {text[-500:]!r}")
         found = errors.group(1) != "0"
         if not found and ("Search not completed" in text or "max search depth too small" in text):
             return Result(run, None, int(states.group(1)), seconds, note="out of memory or depth")
@@ -121,40 +121,38 @@ def check(run: Run) -> Result:
         return Result(run, found, int(states.group(1)), seconds, trail)
 
 
-def _searched(folder: Path, limit: float) -> tuple[str, float, int]:
-    """What the checker says, its seconds of the processor, and how it ended.
+def _search(folder: Path, limit: float) -> tuple[str, float, int]:
+    """Run the checker, and return its output, CPU seconds and exit code.
 
-    `limit` is of those seconds too, so that a busy machine makes a run longer and fails none.
+    `limit` is also in CPU seconds, so a busy machine slows a run down but cannot fail it.
     """
-    said = folder / "said"
-    with said.open("w") as out:
-        words = ("sh", "-c", f"ulimit -S -t {limit:.0f}; exec ./pan -m{DEPTH} -w22 -b -E")
-        process = subprocess.Popen(words, cwd=folder, stdout=out, stderr=subprocess.STDOUT)
+    output = folder / "output"
+    with output.open("w") as out:
+        argv = ("sh", "-c", f"ulimit -S -t {limit:.0f}; exec ./pan -m{DEPTH} -w22 -b -E")
+        process = subprocess.Popen(argv, cwd=folder, stdout=out, stderr=subprocess.STDOUT)
         _, status, used = os.wait4(process.pid, 0)
         process.returncode = os.waitstatus_to_exitcode(status)
-    return said.read_text(), used.ru_utime + used.ru_stime, process.returncode
+    return output.read_text(), used.ru_utime + used.ru_stime, process.returncode
 
 
-def _built(words: Sequence[str], folder: Path) -> None:
+def _build(argv: Sequence[str], folder: Path) -> None:
     try:
-        done = subprocess.run(words, cwd=folder, capture_output=True, text=True, timeout=BUILD_LIMIT, check=False)
+        done = subprocess.run(argv, cwd=folder, capture_output=True, text=True, timeout=BUILD_LIMIT, check=False)
     except subprocess.TimeoutExpired as e:
-        raise ModelError(
-            f"{words[0]} was not done after {BUILD_LIMIT} s: something else keeps this machine busy"
-        ) from e
+        raise ModelError(f"{argv[0]} was not done after {BUILD_LIMIT} s: something else keeps this machine busy") from e
     except FileNotFoundError as e:
-        raise ModelError(f"{words[0]} is not installed (Debian: apt-get install spin gcc libc6-dev)") from e
+        raise ModelError(f"{argv[0]} is not installed (Debian: apt-get install spin gcc libc6-dev)") from e
     if done.returncode:
-        raise ModelError(f"{' '.join(words)}: {done.stdout[-2000:]}{done.stderr[-2000:]}")
+        raise ModelError(f"{' '.join(argv)}: {done.stdout[-2000:]}{done.stderr[-2000:]}")
 
 
 def _trail(folder: Path, source: str, switches: Sequence[str]) -> str:
-    """The counterexample as what each member does: `spin -t` replays it."""
+    """Replay the counterexample with `spin -t`, and return the members' steps."""
     trails = sorted(folder.glob("*.trail"))
     if not trails:
         return ""
-    words = ("spin", *switches, "-t", "-k", trails[0].name, "-T", source)
-    shown = subprocess.run(words, cwd=folder, capture_output=True, text=True, timeout=300, check=False).stdout
+    argv = ("spin", *switches, "-t", "-k", trails[0].name, "-T", source)
+    shown = subprocess.run(argv, cwd=folder, capture_output=True, text=True, timeout=300, check=False).stdout
     steps = shown.split("spin: ")[0].splitlines() if "spin: trail ends" not in shown else []
     for line in shown.splitlines() if not steps else ():
         if line.startswith(("spin: trail ends", "#processes")):
@@ -170,10 +168,10 @@ def main() -> int:
     parser.add_argument("--quick", action="store_true", help="the subset for every test run")
     parser.add_argument("--trail", action="store_true", help="print every counterexample")
     parser.add_argument("--jobs", type=int, default=min(2, os.cpu_count() or 1), help="runs side by side")
-    wanted = parser.parse_args()
+    args = parser.parse_args()
     try:
-        chosen = runs(wanted.names, quick=wanted.quick)
-        good = _report(chosen, jobs=wanted.jobs, trails=wanted.trail)
+        chosen = runs(args.names, quick=args.quick)
+        good = _report(chosen, jobs=args.jobs, trails=args.trail)
     except ModelError as e:
         print(e, file=sys.stderr)
         return 2
@@ -194,9 +192,9 @@ def _report(chosen: Sequence[Run], *, jobs: int, trails: bool) -> bool:
                 print("\n".join(f"    {line}" for line in result.trail.splitlines()))
             if not result.good:
                 bad.append(run.name)
-    print(f"{len(chosen) - len(bad)} of {len(chosen)} as they must be, {(time.monotonic() - started) / 60:.1f} min")
+    print(f"{len(chosen) - len(bad)} of {len(chosen)} as expected, {(time.monotonic() - started) / 60:.1f} min")
     if bad:
-        print(f"not so: {', '.join(bad)}")
+        print(f"unexpected: {', '.join(bad)}")
     return not bad
 
 

@@ -11,7 +11,7 @@ from dataclasses import dataclass
 
 @dataclass(frozen=True, slots=True)
 class Configuration:
-    """`quick`: part of the subset for every test run. `limit`: seconds of the processor."""
+    """A bounded model that must hold. `quick` ones are part of every test run. `limit` is in CPU seconds."""
 
     name: str
     file: str
@@ -122,39 +122,39 @@ CONFIGURATIONS = (
         "a lost voter is removed, its successor added",
     ),
     Configuration(
-        "switchover", PROTOCOL, ("WRITES=1", "EPOCHS=3", "CRASHES=0", "SWITCHES=1"), "an heir takes over, or does not"
+        "switchover", PROTOCOL, ("WRITES=1", "EPOCHS=3", "CRASHES=0", "SWITCHES=1"), "a switchover completes or aborts"
     ),
     Configuration(
         "switchover-alone",
         PROTOCOL,
         ("WRITES=1", "EPOCHS=2", "CRASHES=0", "SWITCHES=1", "CHANGES=2", "PREFERRED", "MODES"),
-        "the heir goes on alone, and the old primary comes back as a voter",
+        "the new primary continues alone, and the old primary comes back as a voter",
     ),
     Configuration(
         "switchover-lower",
         PROTOCOL,
         ("WRITES=1", "EPOCHS=2", "CRASHES=0", "SWITCHES=1", "CHANGES=1", "K0=2", "KMAX=2"),
-        "the heir lowers k, for the old primary is away",
+        "the new primary lowers k, because the old one is unavailable",
     ),
     Configuration(
         "rollback",
         PROTOCOL,
         ("WRITES=1", "EPOCHS=3", "CRASHES=0", "ROLLBACKS=1"),
-        "the API server's store goes back to before a failover",
+        "etcd is restored to before a failover",
         quick=True,
     ),
     Configuration(
         "ends",
         PROTOCOL,
         ("LIVENESS", "WRITES=1", "EPOCHS=6", "MAXLEN=6", "CRASHES=1", "DEATHS=1"),
-        "after a crash or a death somebody acknowledges again",
+        "commits resume after a crash or a permanent failure",
         quick=True,
     ),
     Configuration(
         "ends-switchover",
         PROTOCOL,
         ("LIVENESS", "WRITES=1", "EPOCHS=7", "MAXLEN=6", "CRASHES=1", "SWITCHES=1"),
-        "a switchover with a crash anywhere ends well",
+        "a switchover recovers from a crash at any step",
     ),
     Configuration(
         "ends-changes",
@@ -166,7 +166,7 @@ CONFIGURATIONS = (
         "ends-alone",
         PROTOCOL,
         ("LIVENESS", "WRITES=1", "EPOCHS=6", "MAXLEN=6", "CRASHES=1", "START_ALONE"),
-        "without voters the holder comes back by itself",
+        "without voters the primary recovers by itself",
         quick=True,
     ),
     Configuration("reads", READS, (), "no stale read, with suspension and any mix of silence timeouts"),
@@ -175,7 +175,7 @@ CONFIGURATIONS = (
 )
 
 MUTANTS = (
-    # ha-protocol's twelve
+    # Elections and voter changes
     Mutant("no stream cut", "M_NO_CUT", "elections", "I3, S4", quick=True),
     Mutant("quorum one short", "M_QUORUM_SHORT", "elections", "I2", quick=True),
     Mutant("choice by LSN alone", "M_LSN_ONLY", "elections", "I4", ("WRITES=3",)),
@@ -188,7 +188,7 @@ MUTANTS = (
     Mutant("swap ignores the voters", "M_CAS_IGNORES_VOTERS", "add", "S9"),
     Mutant("promotion with empty names", "M_EMPTY_NAMES", "elections", "I5", quick=True),
     Mutant("forgotten promise", "M_FORGOTTEN_PROMISE", "crashes", "I3", quick=True),
-    # the review's
+    # Safety and liveness scenarios
     Mutant("S' are those that answered", "M_SPRIME_RESPONDERS", "elections", "S2"),
     Mutant("incomplete clones count", "M_COUNT_INCOMPLETE", "elections", "S3"),
     Mutant("view instead of process", "M_VIEW_NOT_PROCESS", "elections", "S4"),
@@ -198,7 +198,7 @@ MUTANTS = (
     Mutant("canary that waits for voters", "M_CANARY_WAITS", "ends", "L4"),
     Mutant("self-promise first", "M_SELF_PROMISE_FIRST", "ends", "L2"),
     Mutant("reclaim without swap", "M_RECLAIM_WITHOUT_SWAP", "crashes", "L1, S11"),
-    # our own
+    # Volumes, switchover, reads, partial records and restores
     Mutant("voters are names, not memories", "M_NAMES_NOT_MEMORIES", "volumes", "S1"),
     Mutant("a rolled-back voter votes", "M_ROLLED_BACK_VOTES", "reverted", "I2", quick=True),
     Mutant("voters are compared with the primary", "M_RECORD_PRIMARY_WAL", "reverted", "decide/ha/stale_volume.py"),
@@ -206,21 +206,21 @@ MUTANTS = (
     Mutant("lower k: names first", "M_LOWER_NAMES_FIRST", "lower", "table: lower k"),
     Mutant("slow senders ended after the barrier", "M_END_LAST", "five", "S6"),
     Mutant("names put back without a renewal", "M_NO_RENEWAL", "late-change", "S9"),
-    Mutant("heir that lacks the last record", "M_HEIR_BEHIND", "switchover", "switchover"),
-    Mutant("nobody reclaims", "M_NO_RECLAIM", "ends-alone", "L1", quick=True),
+    Mutant("switchover target lacks the last record", "M_TARGET_BEHIND", "switchover", "switchover"),
+    Mutant("no reclaim", "M_NO_RECLAIM", "ends-alone", "L1", quick=True),
     Mutant("an older Lease is obeyed", "M_ROLLBACK_OBEYED", "rollback", "L7"),
     Mutant("an older Lease is void by own knowledge alone", "M_ROLLBACK_UNASKED", "rollback", "L7"),
-    Mutant("door at once", "M_DOOR_AT_ONCE", "reads", "L3", quick=True),
-    Mutant("door forgets what voters granted", "M_DOOR_WITHOUT_GRANTS", "reads", "L3"),
-    Mutant("door forgets renewals", "M_DOOR_WITHOUT_RENEWAL", "reads", "L3"),
+    Mutant("gate opens at once", "M_GATE_AT_ONCE", "reads", "L3", quick=True),
+    Mutant("gate ignores voters' grants", "M_GATE_WITHOUT_GRANTS", "reads", "L3"),
+    Mutant("gate ignores renewals", "M_GATE_WITHOUT_RENEWAL", "reads", "L3"),
     Mutant("deadline from the answer, not the beat", "M_DEADLINE_FROM_ANSWER", "reads", "T_fence"),
     Mutant("L as short as T_fence", "LEASE=2", "reads", "L > T_fence + kill"),
     Mutant("resume on an answer of any age", "M_RESUME_ON_ANY_ANSWER", "reads", "suspension"),
     Mutant("late fence", "KILL=2", "reads", "L > T_fence + kill"),
-    Mutant("door counts voters with a gap", "M_DOOR_COUNTS_GAPS", "halves", "decide/ha/fork.py", quick=True),
+    Mutant("gate counts voters with a gap", "M_GATE_COUNTS_GAPS", "halves", "decide/ha/fork.py", quick=True),
     Mutant("commits count voters with a gap", "M_COMMITS_COUNT_GAPS", "halves", "names"),
     Mutant("votes count what follows a gap", "M_VOTES_COUNT_GAPS", "halves", "I4"),
-    Mutant("heir stays in its segment", "M_STAYS_IN_SEGMENT", "halves", "pass_segment"),
+    Mutant("new primary stays in its segment", "M_STAYS_IN_SEGMENT", "halves", "pass_segment"),
     Mutant("a hold counts at any epoch", "M_HOLD_AT_ANY_EPOCH", "replace-data", "Restore in place"),
-    Mutant("the voters of before stay", "M_VOTERS_OF_BEFORE", "replace-data", "Restore in place"),
+    Mutant("old voters are kept", "M_OLD_VOTERS", "replace-data", "Restore in place"),
 )

@@ -1,9 +1,9 @@
 /* The failover protocol without clocks: promises, the Lease's compare-and-swap, voters, timelines, streams.
  *
  * A set of guarded atomic actions per member; Spin tries every order of them. Between any two a member may crash, an
- * agent may restart, an answer may be lost, a write to the API server may land late, and a deposed primary may go on
- * for ever. What clocks add (readers) is reads.pml. docs/internals/model.md says what is left
- * out. Letters with a number (S5, I3) are rules of docs/internals/protocol.md and the scenarios behind them.
+ * agent may restart, an answer may be lost, a write to the API server may land late, and a deposed primary may run
+ * forever. reads.pml covers reads, which depend on clocks. docs/internals/model.md lists the omissions. Labels such
+ * as S5 and I3 refer to the rules in docs/internals/protocol.md and the scenarios behind them.
  *
  * Bounds and parts come from the command line (model/configurations.py); M_… switches a mutant on.
  */
@@ -42,7 +42,7 @@
 #define REVERTS 0	/* standbys' volumes that are rolled back, and keep their incarnation */
 #endif
 #ifndef DEATHS
-#define DEATHS 0	/* crashes of them after which the member stays away */
+#define DEATHS 0	/* crashes after which the member never returns */
 #endif
 #ifndef KMAX
 #define KMAX 1
@@ -59,9 +59,9 @@
 byte l_epoch = 1;
 byte l_holder = 0;	/* bit number of a member */
 short l_rule;		/* voters | k << NM; 0: mode alone */
-byte top = 1;		/* the highest epoch ever swapped: a Lease below it was restored, and names nobody (L7) */
+byte top = 1;		/* the highest epoch ever swapped: a lower Lease was restored and has no valid holder (L7) */
 byte l_claim = 1;	/* the highest timeline number ever claimed */
-byte l_heir = 0;	/* bit number + 1 */
+byte l_heir = 0;	/* switchover target: bit number + 1 */
 byte l_clean = 0;	/* length of the log with the shutdown record */
 #if REVERTS > 0
 byte l_wal[N];		/* the highest position that a renewal recorded for each voter */
@@ -97,8 +97,8 @@ byte votes[N];		/* members that promised t to it, by bit */
 byte pend[N];		/* a write on its way to the API server, answer unknown */
 byte pendT[N];
 short pendR[N];
-short rule[N];		/* a primary's names, as a new session shows them */
-bit flag[N];		/* what backends look at: the checkpointer's flag "somebody is named" (S5) */
+short rule[N];		/* a primary's synchronous_standby_names, as a new session shows them */
+bit flag[N];		/* the checkpointer's "synchronous standbys are defined" flag, which backends check (S5) */
 short wr[N*N];		/* per WAL sender: the names that it follows (S6) */
 byte fl[N*N];		/* per WAL sender: flushed length + 1 as its primary knows; 0: never connected */
 byte rec[N];		/* primary: length with the record written after the start */
@@ -217,7 +217,7 @@ hidden byte x, y, z;
 #define LACKING(w) (LACKS(0,w) + LACKS(1,w) + LACKS(2,w) + LACKS(3,w) + LACKS(4,w))
 #define SUM(C) (C(0) + C(1) + C(2) + C(3) + C(4))
 #endif
-/* A WAL sender lets go who waits, by the names that it follows itself, when it is one of them. */
+/* A WAL sender releases waiting commits according to its own copy of the names, if its standby is among them. */
 #define REL(i, j, p) (FL(i,j) > 0 && IN(j, WR(i,j)) && FLUSHED(i, WR(i,j), p) >= KOF(WR(i,j)))
 #define S1(i, j, r) (IN(j, r) && st[j] == STANDBY && src[j] == i + 1 && FL(i, j) > 0)
 
@@ -225,14 +225,14 @@ hidden byte x, y, z;
 #define HOLDS(i) (holderOf[vE[i]] == MEM(i))	/* by the Lease that it knows */
 #define FRESH(i) (vE[i] == l_epoch && kr[i] == l_rule)
 
-/* Any write of the Lease: what others read or sent before it is void. */
+/* Any write of the Lease invalidates earlier reads and in-flight writes. */
 inline written() {
 	x = 0;
 	do :: x < N -> bv[x] = 0; pend[x] = 0; pendT[x] = 0; pendR[x] = 0; x++ :: else -> break od
 }
 inline forget_attempt(i) { t[i] = 0; bv[i] = 0; votes[i] = 0 }
 inline forget_change(i) { ck[i] = 0; cs[i] = 0; ct[i] = 0; cb[i] = 0 }
-/* No primary any more: who waited gets no answer, its WAL senders are gone. */
+/* The primary stops: waiting commits get no answer, and its WAL senders exit. */
 inline ends(i) {
 	x = 0;
 	do :: x < N -> FL(i, x) = 0; WR(i, x) = 0; x++ :: else -> break od;
@@ -280,8 +280,8 @@ inline take_over(w, e) {
 inline append(i, v) { L[i] = L[i] | ((v) << (5 * ln[i])); ln[i] = ln[i] + 1; tl[i] = (v) >> 2 }
 inline named(i, r) {
 	rule[i] = r; np[i] = ln[i];
-	if :: r == 0 -> flag[i] = 0 :: else fi;	/* back to nobody: sooner is worse */
-	x = 0;	/* reload: WAL senders follow when they come round */
+	if :: r == 0 -> flag[i] = 0 :: else fi;	/* empty names: clearing the flag at once is the worst case */
+	x = 0;	/* WAL senders reload later, each in its own loop */
 }
 
 /* --- clients and streams ------------------------------------------------------------------------------------------ */
@@ -314,17 +314,17 @@ inline stream(i, j) {
 		y = ENTRY(j, ln[i] + 1); append(i, y);
 		FL(j, i) = ln[i] + 1;
 		/* The reply to a record that was written after the signal is read in a later turn of the sender's loop,
-		 * which began by reloading: so who flushed such a record follows the new names (S6). */
+		 * which began by reloading: so once such a record is flushed, the sender follows the new names (S6). */
 		if :: ln[i] > np[j] -> WR(j, i) = rule[j] :: else fi;
 		if :: st[i] == BUSY && TL(i) == TL(j) && ln[i] >= rec[j] -> st[i] = STANDBY; printf("%c: is consistent\n", 65 + i) :: else fi;
 		printf("%c: flushes record %d of %c\n", 65 + i, ln[i], 65 + j) }
 }
 
-/* In a liveness configuration promises are heard in the end, nobody stands without a reason and a pre-vote of enough
- * voters (L2), nor beside another candidate (it has 0.8 s); without one anybody may stand at any time. */
+/* In a liveness configuration, promises are eventually delivered. A member stands only with a reason, after a
+ * successful pre-vote (L2), and if there is no other candidate (each gets 0.8 s). Otherwise it may stand at any time. */
 #ifdef LIVENESS
 #define UNHEARD 0
-#define LEADER_GONE (vE[H] != l_epoch || (st[H] != PRIMARY && !auth[H]))	/* one that was just elected beats */
+#define LEADER_GONE (vE[H] != l_epoch || (st[H] != PRIMARY && !auth[H]))	/* a newly elected member sends heartbeats */
 #define CAN(j) (IN(j, l_rule) && st[j] == STANDBY)
 #define PREVOTE (LEADER_GONE && SUM(CAN) >= ELECT(l_rule))
 #ifdef M_SELF_PROMISE_FIRST
@@ -342,7 +342,7 @@ inline stream(i, j) {
 #define HOPELESS 0
 #define PREVOTE 1
 #endif
-/* An older Lease than any member knows is void (L7). Asking the members is the rule; knowing by oneself is not enough. */
+/* A Lease older than one that any member has seen is void (L7). All members must be asked. */
 #if ROLLBACKS > 0 && !defined(M_ROLLBACK_UNASKED)
 #define VOID ((vE[0] > l_epoch) || (vE[1] > l_epoch) || (vE[2] > l_epoch))
 #else
@@ -399,7 +399,7 @@ inline promote(i) {
 #else
 #define RECLAIMS 1
 #endif
-/* Whoever the Lease names may go on above every promise (L1). It may have heard of any of them, or of none. */
+/* The Lease holder may reclaim with an epoch above every promise (L1). It may know of any of them, or of none. */
 inline reclaim(i, e) {
 	d_step { RECLAIMS && !VOID && ALIVE(i) && l_holder == MEM(i) && FRESH(i) && e > l_epoch && e <= EPOCHS && (e == MAX2(l_epoch, HEARD) + 1 || (UNHEARD && e == l_epoch + 1)) &&
 			(!auth[i] || HEARD > l_epoch) && pend[i] == 0 && ck[i] == 0 ->
@@ -408,16 +408,16 @@ inline reclaim(i, e) {
 		learned(i); auth[i] = 1; prom[i] = MAX2(prom[i], e);
 		printf("%c: reclaims as epoch %d\n", 65 + i, e) }
 }
-/* Whom the Lease names, when nothing above its epoch is promised; PostgreSQL checks that the WAL fits (PREFIX). */
+/* Follow the Lease holder, unless a higher epoch was promised. PostgreSQL checks that the WAL fits (PREFIX). */
 inline attach(i) {
 	d_step { (st[i] == STANDBY || st[i] == BUSY) && !HOLDS(i) && prom[i] <= vE[i] && src[i] != NODE(holderOf[vE[i]]) + 1 &&
 			(st[i] == BUSY || PREFIX(i, NODE(holderOf[vE[i]]))) ->
 		src[i] = NODE(holderOf[vE[i]]) + 1; printf("%c: attaches to %c, epoch %d\n", 65 + i, 64 + src[i], vE[i]) }
 }
-inline rewind(i, j) {	/* to the line of j */
+inline rewind(i, j) {	/* to the timeline of j */
 	d_step { st[i] == STANDBY && holderOf[vE[i]] == MEM(j) && j != i && st[j] == PRIMARY && HOLDS(j) && prom[i] <= vE[i] &&
 #ifndef M_REWIND_UNCONFIRMED
-			/* out of S, or k others hold the new timeline, or they are away and the holder is not (S3) */
+			/* out of S, or k others hold the new timeline, or they are unavailable and the holder is not (S3) */
 			(!IN(i, kr[j]) || VOTERS(kr[j]) - 1 < KOF(kr[j]) || FLUSHED(j, kr[j] & ~BIT(i), rec[j]) >= KOF(kr[j]) ||
 			    STREAMS(j, kr[j] & ~BIT(i)) < KOF(kr[j])) &&
 #endif
@@ -455,7 +455,7 @@ inline agent_restart(i) {
 		crashes--; auth[i] = 0; forget_attempt(i); forget_change(i);
 		printf("%c: agent restarts\n", 65 + i) }
 }
-/* A volume is lost, or was cloned anew: from whom does not matter, for nothing of it may count. The promise is gone too. */
+/* A volume is lost or re-cloned, and its promise with it. The source is irrelevant, because the copy must not count. */
 inline lose_volume(i, j) {
 	d_step { losses > 0 && inc[i] == 0 && l_holder != MEM(i) && holderOf[vE[i]] != MEM(i) && (st[j] == STANDBY || st[j] == PRIMARY) && i != j ->
 		losses--;
@@ -542,7 +542,7 @@ short bR[N];
 #endif
 #define MAY_TAKE(i, w) (t[i] > 0 && BASE(i) && CNT(votes[i] & BRULE(i)) >= ELECT(BRULE(i)) && (votes[i] & BIT(w)) && st[w] == STANDBY && \
 	BEST(w, votes[i]) && prom[w] == t[i] && l_epoch >= vE[w] && IN(w, BRULE(i)) && pend[w] == 0)
-inline take(i, w) {	/* by itself, or by the one that promised it and has most (hand-over) */
+inline take(i, w) {	/* w is the candidate, or the most advanced voter that promised to it (hand-over) */
 	d_step { MAY_TAKE(i, w) ->
 		y = t[i]; votes[w] = votes[i];
 #ifdef M_CAS_IGNORES_VOTERS
@@ -580,7 +580,7 @@ inline want_lower(i) {
 		begin(i, LOWER, RULE(MASK(kr[i]), KOF(kr[i]) - 1)); printf("%c: lower k\n", 65 + i) }
 }
 inline want_alone(i) {
-	d_step { LEADS(i) && kr[i] != 0 -> begin(i, TOALONE, 0); printf("%c: go on alone\n", 65 + i) }
+	d_step { LEADS(i) && kr[i] != 0 -> begin(i, TOALONE, 0); printf("%c: continue alone\n", 65 + i) }
 }
 inline want_quorum(i, s) {	/* s: instances; all stream */
 	d_step { LEADS(i) && kr[i] == 0 && B1(s, i) == 0 && (B1(s,0) == 0 || STREAMING(i,0)) && (B1(s,1) == 0 || STREAMING(i,1)) && (B1(s,2) == 0 || STREAMING(i,2)) ->
@@ -588,7 +588,7 @@ inline want_quorum(i, s) {	/* s: instances; all stream */
 		do :: z < N -> if :: B1(s, z) -> y = y | BIT(z) :: else fi; z++ :: else -> break od;
 		begin(i, TOQUORUM, RULE(y, 1)); printf("%c: return to quorum\n", 65 + i) }
 }
-/* The rows' steps: 1 names nobody and probe, 2 names, 3 barrier, 4 Lease, 5 names after the Lease. */
+/* The steps of a change: 1 placeholder name and probe, 2 names, 3 barrier, 4 Lease, 5 names after the Lease. */
 #define ROW_STARTS_WITH_LEASE(c) (c == ADD || c == LOWER || c == TOALONE)
 #ifdef M_ADD_NAMES_FIRST
 #define NAMES_FIRST_ADD 1
@@ -631,8 +631,8 @@ inline want_quorum(i, s) {	/* s: instances; all stream */
 #define NEEDS_BARRIER(c) (c == TOQUORUM || c == REMOVE || c == RAISE)
 #endif
 #define CHANGING(i) (ck[i] > 0 && ck[i] < SWITCH && st[i] == PRIMARY)
-inline step_nobody(i) {	/* names that nobody has, until a commit is seen waiting */
-	d_step { CHANGING(i) && cs[i] == 1 && ck[i] == TOQUORUM && !LEASE_FIRST(TOQUORUM) && rule[i] == 0 -> named(i, RULE(0, 1)); printf("%c: names nobody\n", 65 + i) }
+inline step_nobody(i) {	/* a name that matches no standby, until a commit is seen waiting */
+	d_step { CHANGING(i) && cs[i] == 1 && ck[i] == TOQUORUM && !LEASE_FIRST(TOQUORUM) && rule[i] == 0 -> named(i, RULE(0, 1)); printf("%c: sets a placeholder name\n", 65 + i) }
 }
 #ifdef M_SHOW_NOT_FLAG
 #define PROBED(i) 1
@@ -648,8 +648,8 @@ inline step_names(i) {
 		fi;
 		printf("%c: new names\n", 65 + i) }
 }
-/* Two rounds. What a sender let go by the old names before it reloaded lies below the second record; so whoever did not
- * pass the first round must be gone before the second record is written, not after (S6). */
+/* Two rounds. Commits that a sender released under the old names precede the second record. So senders that missed
+ * the first round must be terminated before that record is written, not after (S6). */
 inline end_slow(i) {
 	x = 0;
 	do
@@ -697,7 +697,7 @@ inline step_after(i) {
 inline step_broken_off(i) {	/* another version of the Lease, or a time-out */
 	d_step { CHANGING(i) && (!FRESH(i) || cs[i] == 3 || cs[i] == 6) -> forget_change(i); printf("%c: change broken off\n", 65 + i) }
 }
-/* Names that differ from the Lease are put back, after a write that makes an own late one void (S9). */
+/* Reset names that differ from the Lease, after a renewal that invalidates this member's own late write (S9). */
 inline put_back(i) {
 	d_step { st[i] == PRIMARY && HOLDS(i) && ck[i] == 0 &&
 #ifndef M_NO_RENEWAL
@@ -707,7 +707,7 @@ inline put_back(i) {
 #ifndef M_NO_RENEWAL
 		pend[i] = 0; pendT[i] = 0; pendR[i] = 0;
 #endif
-		named(i, kr[i]); printf("%c: names as the Lease says\n", 65 + i) }
+		named(i, kr[i]); printf("%c: resets the names to the Lease's voters\n", 65 + i) }
 }
 
 /* --- switchover --------------------------------------------------------------------------------------------------- */
@@ -722,12 +722,12 @@ inline switch_stop(i) {	/* everything ended, fenced on the disk */
 }
 inline switch_name(i) {
 	d_step { ck[i] == SWITCH && cs[i] == 2 && FRESH(i) && l_holder == MEM(i) ->
-		l_heir = MEM(ct[i]) + 1; l_clean = ln[i]; forget_change(i); written(); printf("%c: names its heir\n", 65 + i) }
+		l_heir = MEM(ct[i]) + 1; l_clean = ln[i]; forget_change(i); written(); printf("%c: names the switchover target\n", 65 + i) }
 }
 inline switch_broken_off(i) { d_step { ck[i] == SWITCH && cs[i] == 2 -> forget_change(i) } }
 inline inherit(i, e) {
 	d_step { st[i] == STANDBY && l_heir == MEM(i) + 1 && l_epoch >= vE[i] && e <= EPOCHS && pend[i] == 0 &&
-#ifndef M_HEIR_BEHIND
+#ifndef M_TARGET_BEHIND
 			ln[i] >= l_clean && TL(i) == claimOf[l_epoch] &&
 #endif
 			(e == MAX2(l_epoch, prom[i]) + 1 || e == MAX2(l_epoch, HEARD) + 1) ->
@@ -867,8 +867,8 @@ proctype Member(byte i) {
 	od
 }
 
-/* I2 in every state, also between the two writes of a change: no k of the names that a sender of the holder follows lie
- * beside |S|-k+1 of the Lease's voters; and nobody is let go by no names at all while the Lease says quorum (I5, I7). */
+/* I2 holds in every state, even between the two writes of a change: any k of the names that a sender of the primary
+ * follows intersect any |S|-k+1 of the Lease's voters. In quorum mode, the names are never empty (I5, I7). */
 #define OUTSIDE(r) CNT(l_rule & ~(r))
 #define MEETS(r) (VOTERS(r) - (VOTERS(l_rule) - KOF(l_rule) + 1 > OUTSIDE(r) -> VOTERS(l_rule) - KOF(l_rule) + 1 - OUTSIDE(r) : 0) < KOF(r))
 /* Every set that can elect has a voter with each acknowledged commit: fewer than |S|-k+1 voters lack it. */
@@ -878,7 +878,7 @@ proctype Member(byte i) {
 #define SENDER_MEETS(j) (FL(H, j) == 0 || MEETS(WR(H, j)))
 proctype Observer() {
 	do
-	:: d_step { SITS && flag[H] == 0 -> printf("I7: commits wait for nobody, the Lease says quorum\n"); assert(false) }
+	:: d_step { SITS && flag[H] == 0 -> printf("I7: commits wait for no standby in quorum mode\n"); assert(false) }
 #define SENDER(j) :: d_step { SITS && !SENDER_MEETS(j) -> printf("I2: a WAL sender's names and the Lease's voters need not meet\n"); assert(false) }
 	PAIRS(SENDER)
 	:: d_step { !ALL_ELECTORS_HAVE(1) -> printf("LOST: voters that are enough to elect lack an acknowledged commit\n"); assert(false) }
@@ -894,7 +894,7 @@ proctype Observer() {
 		if :: HEARD >= EPOCHS || l_epoch >= EPOCHS -> printf("epochs without end\n"); assert(false) :: else fi;
 		if :: ck[H] -> printf("a change stays half done\n"); assert(false) :: else fi;
 		if :: st[H] != PRIMARY || vE[H] != l_epoch || rule[H] != l_rule || (l_rule != 0 && FLUSHED(H, l_rule, ln[H]) < KOF(l_rule)) ->
-			printf("nobody acknowledges\n"); assert(false)
+			printf("no primary acknowledges commits\n"); assert(false)
 		:: else
 		fi }
 		break

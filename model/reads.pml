@@ -18,7 +18,7 @@
 #define LEASE 3
 #endif
 #define SUSPECT 1	/* earlier than the code's 1.0 s */
-#define CAP (T_FENCE + KILL)	/* older than this is all the same */
+#define CAP (T_FENCE + KILL)	/* higher ages are equivalent */
 
 bit alive = 1;		/* A has not been killed */
 bit serving = 1;	/* A's PostgreSQL is not suspended */
@@ -33,7 +33,7 @@ byte put = 0;		/* in flight: 1 a renewal, 2 its response */
 byte putage = 0;
 bit fresh = 0;		/* the Lease was renewed, and B has not seen it yet */
 bit swapped = 0;
-byte wait = 0;		/* until the door may open */
+byte wait = 0;		/* until the connection gate may open */
 bit acks = 0;		/* B acknowledged a commit */
 
 #define MIN2(a, b) ((a) < (b) -> (a) : (b))
@@ -75,17 +75,17 @@ active proctype Voters() {
 	:: d_step { alive && promised[0] && promised[1] && !swapped ->			/* its base was read after every renewal */
 		if :: fresh -> seen = 0; fresh = 0 :: else fi;
 		swapped = 1;
-#ifdef M_DOOR_AT_ONCE
+#ifdef M_GATE_AT_ONCE
 		wait = 0;
-#elif defined(M_DOOR_WITHOUT_GRANTS)
+#elif defined(M_GATE_WITHOUT_GRANTS)
 		wait = REST(seen);
-#elif defined(M_DOOR_WITHOUT_RENEWAL)
+#elif defined(M_GATE_WITHOUT_RENEWAL)
 		wait = REST(MIN2(given[0], given[1]));
 #else
 		wait = REST(MIN2(seen, MIN2(given[0], given[1])));
 #endif
-		printf("B: swaps, the door waits %d units\n", wait) }
-	:: d_step { alive && swapped && wait == 0 && !acks -> acks = 1; printf("B: opens its door and acknowledges\n") }
+		printf("B: swaps, the connection gate waits %d units\n", wait) }
+	:: d_step { alive && swapped && wait == 0 && !acks -> acks = 1; printf("B: opens its connection gate and acknowledges\n") }
 	od
 }
 active proctype Clock() {	/* the supervisor acts within KILL of the deadline */

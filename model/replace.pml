@@ -1,9 +1,9 @@
-/* A Restore in place: the Lease holds the cluster up, a Job puts other data beside the old, one instance exchanges the two
- * and begins a new epoch (decide/ha/role.py, decide/ha/lease_changes.py).
+/* A Restore in place: a hold in the Lease stops the cluster, and a Job restores next to the old data. One instance
+ * swaps the two directories and begins a new epoch (decide/ha/role.py, decide/ha/lease_changes.py).
  *
- * A leads epoch 1 with the voters B and C. One agent may be of an older version, which knows of no hold: it goes on, can be
- * elected, and lets clients in. WAL and promises are protocol.pml's matter, so here an election is one step, its winner has
- * all that was acknowledged, and only who the Lease names can acknowledge.
+ * A leads epoch 1 with the voters B and C. One agent may be an older version that ignores the hold: it keeps running,
+ * can be elected, and accepts clients. protocol.pml covers WAL and promises. Here an election is one step, its winner
+ * has all acknowledged commits, and only the Lease holder can acknowledge.
  */
 #ifndef EPOCHS
 #define EPOCHS 5
@@ -13,8 +13,8 @@
 byte epoch = 1;		/* the Lease */
 byte holder = 0;
 bit voters = 1;		/* 0: mode alone */
-bit system = 0;		/* 0: the data of before */
-byte hold = 0;		/* 1: nobody runs; 2: what the Restore brought counts */
+bit system = 0;		/* 0: the old data */
+byte hold = 0;		/* 1: all instances stop; 2: the restored data is authoritative */
 byte at = 0;		/* the epoch of the hold, and the instance whose volume the data is brought to */
 byte where = 0;
 
@@ -22,13 +22,13 @@ byte where = 0;
 #define STANDBY 1
 #define PRIMARY 2
 byte runs[N];
-bit data[N];		/* its system; B and C are copied anew later, as new incarnations */
-bit newest[N];		/* what it knows of the Lease is the newest version: otherwise its swap fails */
+bit data[N];		/* its system; B and C are re-cloned later, as new incarnations */
+bit newest[N];		/* it has the latest version of the Lease; otherwise its swap fails */
 bit held[N];		/* it knows of a hold */
 bit older[N];
 bit beside = 0;		/* the restored data lies beside that of `where` */
 
-byte whole = 7;		/* who is sure to have all that was acknowledged on the data of before, by bit */
+byte whole = 7;		/* members known to have all commits acknowledged on the old data, by bit */
 bit newer = 0;		/* a commit on the restored data was acknowledged */
 
 #ifdef M_HOLD_AT_ANY_EPOCH
@@ -41,7 +41,7 @@ bit newer = 0;		/* a commit on the restored data was acknowledged */
 inline written() { newest[0] = 0; newest[1] = 0; newest[2] = 0 }
 inline leads(i) {
 	epoch++; holder = i; written(); newest[i] = 1; held[i] = HELD; runs[i] = PRIMARY; whole = whole | (1 << i);
-	if :: newer && data[i] == 0 -> printf("LOST: %c leads epoch %d on data of before the Restore\n", 65 + i, epoch); assert(false) :: else fi
+	if :: newer && data[i] == 0 -> printf("LOST: %c leads epoch %d on data from before the Restore\n", 65 + i, epoch); assert(false) :: else fi
 }
 #define ELECTED_WITH(j) (j != i && j != holder && runs[j] == STANDBY && FREE(j) && data[j] == data[i])
 
@@ -57,13 +57,13 @@ proctype Member(byte i) {
 			(ELECTED_WITH(0) || ELECTED_WITH(1) || ELECTED_WITH(2)) ->
 		printf("%c: is elected\n", 65 + i); leads(i) }
 	:: d_step { runs[i] == PRIMARY && holder == i && (older[i] || hold != 1) && (data[i] -> !newer : whole != 1 << i) ->
-		/* while a Restore runs, agents that know of it let nobody in */
+		/* agents that know of a running Restore reject clients */
 		if :: data[i] -> newer = 1 :: else -> whole = 1 << i fi; printf("%c: acknowledges a commit\n", 65 + i) }
 	:: d_step { runs[i] == STOPPED && newest[i] && !older[i] && hold == 2 && HELD && where == i && beside && epoch < EPOCHS ->
 		printf("%c: exchanges the data\n", 65 + i);
 		if :: ((whole >> i) & 1) == 0 -> printf("LOST: the data that is kept lacks an acknowledged commit\n"); assert(false) :: else fi;
 		data[i] = 1; beside = 0; system = 1; hold = 0;
-#ifndef M_VOTERS_OF_BEFORE
+#ifndef M_OLD_VOTERS
 		voters = 0;
 #endif
 		leads(i) }

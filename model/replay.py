@@ -1,12 +1,13 @@
-"""Holds the transitions that agents logged against the protocol's table and invariants.
+"""Check the transitions that agents logged against the protocol's table and invariants.
 
-    python -m model.replay LOG...        logs of the pods of one run; of one pod's, the older first
+    python -m model.replay LOG...        the Pod logs of one run, oldest first for each Pod
 
-Takes every line of the logger `matriarch.transition`, whatever stands before it, and says the first transition that no
-rule allows. What a member logs is in order; between members the Lease's versions order what it went through, so
-clocks that differ do no harm. Logs may have holes: a killed machine takes its last lines with it, a deleted pod all of
-them. Lines are counted, and so are the Lease's revisions; what can't be judged for a hole is said as missing, and never
-taken for a broken rule. Exits with 1 when something is illegal, with 2 when lines are missing or none could be read.
+Reads every line of the logger `matriarch.transition`, with any prefix, and reports the first illegal transition. Each
+member's log is ordered, and Lease versions order events across members, so clock skew does not matter.
+
+Logs may have gaps: a killed machine loses its last lines, and a deleted Pod all of them. Line counters and Lease
+revisions reveal the gaps. A check that a gap prevents is reported as missing, never as a violation. The exit code is 1
+for an illegal transition, and 2 if lines are missing or none could be read.
 """
 
 from __future__ import annotations
@@ -30,12 +31,12 @@ from matriarch.decide.ha.transitions import (
 
 MARK = "matriarch.transition: "  # in the text logs of the first 0.3.0 release
 JSON_MARK = '"logger": "matriarch.transition", "message": "'
-FIRST = "member="  # the same logger says in words what an agent could not explain to itself
+FIRST = "member="  # the same logger also writes free-text messages about unexplained transitions
 
 
 @dataclass(frozen=True, slots=True)
 class Entry:
-    """One line, and where it stands."""
+    """A logged transition, with its file and line number."""
 
     line: LoggedTransition
     source: str
@@ -47,7 +48,7 @@ class Entry:
 
 @dataclass(frozen=True, slots=True)
 class Finding:
-    """A transition that no rule allows; or, where something is `missing`, one of which that can't be said."""
+    """An illegal transition or, if `missing`, one that a gap in the logs makes impossible to check."""
 
     entry: Entry
     why: str
@@ -69,36 +70,38 @@ def entry_of(source: str, number: int, text: str) -> Entry | None:
 
 
 def read(source: str, lines: Iterable[str]) -> Iterator[Entry]:
-    """The transitions in one log. Raises ValueError for one that can't be read: a blind replay proves nothing."""
+    """Yield a log's transitions. A malformed one raises ValueError, since skipping it could hide a violation."""
     for number, text in enumerate(lines, start=1):
         if entry := entry_of(source, number, text):
             yield entry
 
 
 def replay(entries: Sequence[Entry]) -> list[Finding]:
-    """All that is illegal or missing; the entries of each member in the order in which it logged them."""
+    """Return all illegal and missing transitions. Each member's entries must be in log order."""
     members: dict[str, list[Entry]] = defaultdict(list)
     for entry in entries:
         members[entry.line.member].append(entry)
-    found = [f for own in members.values() for f in _member(own)]
-    found += _lease(entries, members)
+    found = [f for member_log in members.values() for f in _check_member(member_log)]
+    found += _check_lease(entries, members)
     places = {id(e): n for n, e in enumerate(entries)}
     return sorted(found, key=lambda f: places[id(f.entry)])
 
 
-def _member(own: Sequence[Entry]) -> Iterator[Finding]:
-    """I1, I3, S11 as one member lived them, over restarts."""
-    yield from (Finding(own[0], why) for why in _alone(own[0].line))
-    for before, entry in itertools.pairwise(own):
-        yield from (Finding(entry, why) for why in (*_back(before.line, entry.line), *_alone(entry.line)))
+def _check_member(member_log: Sequence[Entry]) -> Iterator[Finding]:
+    """Check I1, I3 and S11 for one member, across restarts."""
+    yield from (Finding(member_log[0], why) for why in _check_line(member_log[0].line))
+    for before, entry in itertools.pairwise(member_log):
+        yield from (
+            Finding(entry, why) for why in (*_check_monotonic(before.line, entry.line), *_check_line(entry.line))
+        )
         if _follows(before.line, entry.line):
-            yield from (Finding(entry, why) for why in _next(before.line, entry.line))
+            yield from (Finding(entry, why) for why in _check_successor(before.line, entry.line))
         elif not _begins(entry.line):
             yield Finding(entry, f"what it logged after {before} is not here", missing=True)
 
 
 def _begins(line: LoggedTransition) -> bool:
-    """Whether it is the first of an agent's process: before it the last lines of another one may be lost."""
+    """Return whether this is a process's first line. The previous process's last lines may be lost."""
     return line.event == "start" or line.count == 1
 
 
@@ -107,8 +110,8 @@ def _follows(before: LoggedTransition, line: LoggedTransition) -> bool:
     return not _begins(line) and line.count in (0, before.count + 1)
 
 
-def _back(before: LoggedTransition, line: LoggedTransition) -> Iterator[str]:
-    """What never goes back, whatever happened in between."""
+def _check_monotonic(before: LoggedTransition, line: LoggedTransition) -> Iterator[str]:
+    """Check the values that must never decrease, even across a gap in the log."""
     if line.promised < before.promised:
         yield f"the promise goes back from {before.promised} to {line.promised} (I3)"
     if line.fenced < before.fenced:
@@ -117,7 +120,7 @@ def _back(before: LoggedTransition, line: LoggedTransition) -> Iterator[str]:
         yield f"the Lease goes back from epoch {before.epoch} to {line.epoch} (I1)"
 
 
-def _next(before: LoggedTransition, line: LoggedTransition) -> Iterator[str]:
+def _check_successor(before: LoggedTransition, line: LoggedTransition) -> Iterator[str]:
     if line.before != before.after:
         yield f"it was {before.after}, not {line.before}"
     if line.event == "promise" and line.promised == before.promised:
@@ -126,7 +129,7 @@ def _next(before: LoggedTransition, line: LoggedTransition) -> Iterator[str]:
         yield f"epoch {line.promised} was promised without a line"
 
 
-def _alone(line: LoggedTransition) -> Iterator[str]:
+def _check_line(line: LoggedTransition) -> Iterator[str]:
     event = EVENTS.get(line.event)
     if event is None:
         yield f"there is no event {line.event}"
@@ -136,7 +139,7 @@ def _alone(line: LoggedTransition) -> Iterator[str]:
     holds = line.holder == line.member
     if line.event in ("promote", "start-primary"):
         if not holds:
-            yield f"{line.holder or 'nobody'} holds epoch {line.epoch} (I1)"
+            yield f"{line.holder or 'no member'} holds epoch {line.epoch} (I1)"
         if line.promised > line.epoch:
             yield f"it promised epoch {line.promised} (I3)"
         if line.fenced >= line.epoch:
@@ -147,7 +150,7 @@ def _alone(line: LoggedTransition) -> Iterator[str]:
         yield "nobody but the designated primary follows the source"
     if line.event == "attach":
         if holds:
-            yield "the holder follows nobody"
+            yield "the Lease holder must not follow another member"
         if line.promised > line.epoch and line.mode != "follow":
             yield f"it promised epoch {line.promised} (I3)"
     if line.event == "depose" and holds and line.mode != "follow":
@@ -156,7 +159,7 @@ def _alone(line: LoggedTransition) -> Iterator[str]:
         yield f"fence {line.fenced} in epoch {line.epoch} of {line.holder}"
 
 
-def _lease(entries: Sequence[Entry], members: dict[str, list[Entry]]) -> Iterator[Finding]:
+def _check_lease(entries: Sequence[Entry], members: dict[str, list[Entry]]) -> Iterator[Finding]:
     """I1, I2, I6, I8, S2: the Lease's versions in order, and the promises behind each takeover."""
     restored = _restored(members)
     versions: dict[tuple[int, int], Entry] = {}
@@ -178,8 +181,8 @@ def _lease(entries: Sequence[Entry], members: dict[str, list[Entry]]) -> Iterato
         line = entry.line
         if base == line.lease:
             continue
-        back = line.epoch < base.epoch or line.claimed < base.claimed
-        if base.revision and line.revision > base.revision + 1 and not back:
+        regressed = line.epoch < base.epoch or line.claimed < base.claimed
+        if base.revision and line.revision > base.revision + 1 and not regressed:
             lost = f"revisions {base.revision + 1} to {line.revision - 1} of the Lease stand in no log"
             yield Finding(entry, lost, missing=True)
             continue
@@ -189,17 +192,17 @@ def _lease(entries: Sequence[Entry], members: dict[str, list[Entry]]) -> Iterato
             yield Finding(entry, f"after version {before.line.version} of the Lease: {e}")
             continue
         if event in ("take", "take-alone", "take-async"):
-            yield from _promises(entry, base, members)
+            yield from _check_promises(entry, base, members)
 
 
 def _restored(members: dict[str, list[Entry]]) -> bool:
-    """Whether the API server's store went back to a backup: somebody saw a newer Lease with no higher version.
+    """Return whether etcd was restored from a backup: a member saw a newer Lease without a higher version.
 
-    Its versions began again there, so they order nothing; what the Lease counts of itself does.
+    Resource versions then repeat, so only the Lease's own epoch and revision give the order.
     """
-    for own in members.values():
-        last = own[0].line
-        for line in (e.line for e in own if e.line.version):
+    for member_log in members.values():
+        last = member_log[0].line
+        for line in (e.line for e in member_log if e.line.version):
             if line.version > last.version:
                 last = line
             elif (line.epoch, line.revision) > (last.epoch, last.revision):
@@ -207,32 +210,32 @@ def _restored(members: dict[str, list[Entry]]) -> bool:
     return False
 
 
-def _promises(entry: Entry, base: LeaseSnapshot, members: dict[str, list[Entry]]) -> Iterator[Finding]:
+def _check_promises(entry: Entry, base: LeaseSnapshot, members: dict[str, list[Entry]]) -> Iterator[Finding]:
     """|S|-k+1 of the voters must have promised the epoch, and the winner itself."""
     line = entry.line
     need = 1 if base.mode == "async" else len(base.voters) - base.k + 1
-    gave = {v for v in base.voters if any(e.line.promised == line.epoch for e in members.get(v, ()))}
-    unheard = {v for v in base.voters if v not in gave and _may_have_promised(members.get(v, ()), line)}
-    if len(gave | unheard) < need:
-        why = f"{len(gave)} of {len(base.voters)} voters promised epoch {line.epoch}, {need} are needed (I2)"
+    promised_by = {v for v in base.voters if any(e.line.promised == line.epoch for e in members.get(v, ()))}
+    unknown = {v for v in base.voters if v not in promised_by and _may_have_promised(members.get(v, ()), line)}
+    if len(promised_by | unknown) < need:
+        why = f"{len(promised_by)} of {len(base.voters)} voters promised epoch {line.epoch}, {need} are needed (I2)"
         yield Finding(entry, why)
-    elif line.holder not in gave | unheard:
+    elif line.holder not in promised_by | unknown:
         yield Finding(entry, f"the winner {line.holder} did not promise epoch {line.epoch} itself (I4)")
-    elif len(gave) < need or line.holder not in gave:
-        lost = f"whether {', '.join(sorted(unheard))} promised epoch {line.epoch} stands in no log"
+    elif len(promised_by) < need or line.holder not in promised_by:
+        lost = f"whether {', '.join(sorted(unknown))} promised epoch {line.epoch} stands in no log"
         yield Finding(entry, lost, missing=True)
 
 
-def _may_have_promised(own: Sequence[Entry], take: LoggedTransition) -> bool:
-    """Whether a promise of the epoch that was taken may have stood where lines of a member are missing."""
-    if not own or own[0].line.promised > take.epoch:
+def _may_have_promised(member_log: Sequence[Entry], take: LoggedTransition) -> bool:
+    """Return whether a gap in the member's log could hide a promise for the epoch that was taken."""
+    if not member_log or member_log[0].line.promised > take.epoch:
         return True
-    last = own[-1].line
+    last = member_log[-1].line
     if last.promised < take.epoch and last.version < take.version:
         return True  # it never saw the takeover: its log ends too early
     return any(
         before.line.promised < take.epoch < after.line.promised and not _follows(before.line, after.line)
-        for before, after in itertools.pairwise(own)
+        for before, after in itertools.pairwise(member_log)
     )
 
 
