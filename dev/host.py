@@ -1,7 +1,7 @@
-"""What the development environment asks of the machine: where its files live, which tools it needs, and who it must be.
+"""Host utilities for the development tools: directories, prerequisites, subprocesses, locks and progress.
 
-Everything in `dev/` stands on this module; it imports nothing of the project. Two folders hold all state, both outside
-the tree so that several clones share them: the cache (things that can be made again) and the state of running clusters.
+All of `dev/` depends on this module, and it imports nothing from the project. State lives in two directories outside
+the tree, so that clones share it: a rebuildable cache, and the state of running clusters.
 """
 
 from __future__ import annotations
@@ -54,7 +54,7 @@ PACKAGES = {
 
 
 class DevError(Exception):
-    """Something of the machine stands in the way; the message says what, why and what to do."""
+    """A failure of a development tool. The message gives the cause and the next step."""
 
 
 class MissingPrerequisiteError(DevError):
@@ -111,7 +111,7 @@ def need_linux(purpose: str) -> None:
 
 
 def need_tools(*tools: str) -> None:
-    """Refuse to go on without these programs; the message has the line that installs them."""
+    """Raise DevError, with an install command, if any of these programs is missing."""
     missing = [t for t in tools if shutil.which(t) is None]
     if missing:
         raise DevError(f"missing on PATH: {', '.join(missing)}{_apt_line(missing)}")
@@ -131,10 +131,10 @@ def _unescaped(path: str) -> str:
 
 @contextlib.contextmanager
 def lock(path: Path, timeout: float = 1800.0) -> Iterator[None]:
-    """Hold an exclusive lock on a file (made when it is not there) against other processes, other clones included."""
+    """Hold an exclusive file lock against other processes and clones. The file is created if necessary."""
     path.parent.mkdir(parents=True, exist_ok=True)
     deadline = time.monotonic() + timeout
-    told = False
+    announced = False
     with path.open("a") as f:
         while True:
             try:
@@ -145,9 +145,9 @@ def lock(path: Path, timeout: float = 1800.0) -> Iterator[None]:
                     raise DevError(
                         f"another process has held {path} for {timeout:.0f} s; end it, then try again"
                     ) from None
-                if not told:
+                if not announced:
                     say(f"waiting for the lock {path}")
-                    told = True
+                    announced = True
                 time.sleep(0.2)
         yield
 
@@ -168,26 +168,26 @@ def run_parallel(*steps: Callable[[], object]) -> None:
 
 
 def on_end(handler: Callable[[int], object]) -> None:
-    """Calls it with the signal's number once this process shall end: by a plain `kill`, or as its terminal is gone.
+    """Call `handler` with the signal number on the first SIGTERM or SIGHUP.
 
-    Both may come twice, and the second one must not end what puts things right after the first.
+    Later signals are ignored, so that they cannot interrupt the cleanup.
     """
-    told = False
+    handled = False
 
     def end(number: int, _frame: object) -> None:
-        nonlocal told
-        if told:
+        nonlocal handled
+        if handled:
             return
-        told = True
+        handled = True
         for stream in (1, 2):
             try:
                 os.write(stream, b"")
-            except OSError:  # from now on every word to the terminal would be an error
+            except OSError:  # the terminal has closed, so every later write would fail
                 os.dup2(os.open(os.devnull, os.O_WRONLY), stream)
         handler(number)
 
     signal.signal(signal.SIGTERM, end)
-    if signal.getsignal(signal.SIGHUP) != signal.SIG_IGN:  # as nohup(1) wants it
+    if signal.getsignal(signal.SIGHUP) != signal.SIG_IGN:  # respect nohup(1)
         signal.signal(signal.SIGHUP, end)
 
 

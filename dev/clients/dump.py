@@ -1,4 +1,4 @@
-"""What is written of a cluster for the person who reads a failure: resources, events, Pods and their logs.
+"""Dump a cluster's resources, events and Pod logs for diagnosing a failure.
 
 Secrets are never written, only their names.
 """
@@ -17,7 +17,7 @@ KINDS = (
 
 
 def dump(kubectl: Kubectl, namespaces: list[str], folder: Path) -> None:
-    """Writes everything of these namespaces below `folder`; what cannot be read is noted in its place."""
+    """Dump these namespaces below `folder`. If something cannot be read, its file holds the error."""
     for namespace in namespaces:
         where = folder / namespace
         where.mkdir(parents=True, exist_ok=True)

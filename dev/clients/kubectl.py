@@ -1,6 +1,6 @@
-"""The user's hands on a cluster: kubectl, and waits that end and say what they saw last.
+"""A kubectl wrapper, and waits with timeouts that report the last observed state.
 
-The demo, the benchmarks and the end-to-end tests use the product through this and nothing else, as a person would:
+The demo, the benchmarks and the end-to-end tests use the product through this and nothing else, as a user would:
 they apply manifests, read objects and Secrets, and connect to what a Secret names.
 """
 
@@ -27,11 +27,11 @@ T = TypeVar("T")
 
 
 class KubectlError(DevError):
-    """kubectl ended with an error; `said` is what it wrote."""
+    """kubectl failed. `said` holds its stderr."""
 
-    def __init__(self, message: str, said: str) -> None:
+    def __init__(self, message: str, stderr: str) -> None:
         super().__init__(message)
-        self.said = said
+        self.said = stderr
 
 
 def kubectl_command() -> list[str]:
@@ -41,7 +41,7 @@ def kubectl_command() -> list[str]:
 
 
 def exports(kubeconfig: Path) -> list[str]:
-    """What a person gives a shell so that `kubectl` in it means this cluster."""
+    """Return the shell commands that point `kubectl` at this cluster."""
     path = [] if shutil.which("kubectl") else [f'export PATH="$PATH:{CACHE / "bin"}"']
     return [*path, f"export KUBECONFIG={kubeconfig}"]
 
@@ -53,7 +53,7 @@ class Kubectl:
     kubeconfig: Path
 
     def run(self, *arguments: object, stdin: str | None = None, timeout: float = 60.0) -> str:
-        """What kubectl printed. Raises KubectlError when it failed or took longer than `timeout` seconds."""
+        """Return kubectl's output. Raises KubectlError on failure or after `timeout` seconds."""
         words = [str(a) for a in arguments]
         command = [*kubectl_command(), "--kubeconfig", str(self.kubeconfig), *words]
         shown = f"kubectl {' '.join(words)}"
@@ -62,12 +62,12 @@ class Kubectl:
         except subprocess.TimeoutExpired as e:
             raise KubectlError(f"`{shown}` has not ended after {timeout:.0f} s", "") from e
         if done.returncode:
-            said = done.stderr.strip()
-            raise KubectlError(f"`{shown}` failed: {said[-2000:]}", said)
+            stderr = done.stderr.strip()
+            raise KubectlError(f"`{shown}` failed: {stderr[-2000:]}", stderr)
         return done.stdout
 
     def get(self, kind: str, name: str, namespace: str | None = None) -> Object | None:
-        """The object, or None when it is not there."""
+        """Return the object, or None if it does not exist."""
         with contextlib.suppress(reads.NotPlain):
             return reads.of(self.kubeconfig).get(kind, name, namespace)
         text = self.run("get", kind, name, *_scope(namespace), "--ignore-not-found", "-o", "json")
@@ -75,7 +75,7 @@ class Kubectl:
         return found
 
     def need(self, kind: str, name: str, namespace: str | None = None) -> Object:
-        """The object; raises DevError when it is not there."""
+        """Return the object. Raises DevError if it does not exist."""
         found = self.get(kind, name, namespace)
         if found is None:
             raise DevError(f"{kind}/{name} is not there{f' in namespace {namespace}' if namespace else ''}")
@@ -91,23 +91,23 @@ class Kubectl:
         return items
 
     def apply(self, *objects: Object | Path, namespace: str | None = None, dry_run: bool = False) -> str:
-        """`kubectl apply` of manifests or files; what the API server refuses comes back as KubectlError."""
-        said = []
+        """Apply manifests or files. Raises KubectlError if the API server rejects one."""
+        outputs = []
         flags = ["--dry-run=server"] if dry_run else []
         files = [o for o in objects if isinstance(o, Path)]
         plain = [o for o in objects if not isinstance(o, Path)]
         if plain:
             text = json.dumps({"apiVersion": "v1", "kind": "List", "items": plain})
-            said.append(self.run("apply", *_scope(namespace), *flags, "-f", "-", stdin=text))
-        said.extend(self.run("apply", *_scope(namespace), *flags, "-f", f) for f in files)
-        return "".join(said)
+            outputs.append(self.run("apply", *_scope(namespace), *flags, "-f", "-", stdin=text))
+        outputs.extend(self.run("apply", *_scope(namespace), *flags, "-f", f) for f in files)
+        return "".join(outputs)
 
     def patch(self, kind: str, name: str, namespace: str, change: Object) -> None:
         """A merge patch of the main resource."""
         self.run("patch", kind, name, "-n", namespace, "--type", "merge", "-p", json.dumps(change))
 
     def delete(self, kind: str, name: str, namespace: str | None = None, *flags: str, timeout: float = 120.0) -> None:
-        """Deletes and waits until it is gone; no error when it was not there."""
+        """Delete the object if it exists, and wait until it is gone."""
         self.run("delete", kind, name, *_scope(namespace), "--ignore-not-found", *flags, timeout=timeout)
 
     def delete_definitions(self, *selection: object, timeout: float = 120.0) -> None:
@@ -132,7 +132,7 @@ class Kubectl:
         return {key: base64.b64decode(value).decode() for key, value in data.items()}
 
     def resolve(self, uri: str) -> dict[str, str]:
-        """Names that the cluster's DNS knows and this machine may not: the uri's host and its Service's address."""
+        """Map the URI's host to its Service's address, because this machine may not use the cluster's DNS."""
         host = urlsplit(uri).hostname or ""
         service, _, rest = host.partition(".")
         namespace = rest.partition(".")[0]
@@ -156,8 +156,8 @@ def wait(
 ) -> T:
     """Calls `seen` until it returns something true, and returns that.
 
-    A KubectlError is a "not yet". Raises `error` after `timeout` seconds with the last error, and with what `show`
-    says of the state. `tick` is called with the seconds waited, for progress.
+    A KubectlError is retried. After `timeout` seconds, raises `error` with the last error and the output of `show`.
+    `tick` receives the elapsed seconds, for progress reports.
     """
     started = time.monotonic()
     last = ""
@@ -194,7 +194,7 @@ def condition(found: Object | None, kind: str) -> Object:
 
 
 def holds(found: Object | None, kind: str, status: str = "True") -> bool:
-    """Whether a condition has a status, and speaks of the newest spec."""
+    """Return whether a condition has this status for the current generation."""
     current = condition(found, kind)
     generation = (found or {}).get("metadata", {}).get("generation")
     return current.get("status") == status and current.get("observedGeneration", generation) == generation

@@ -1,7 +1,7 @@
-"""Matriarch as its users meet it: resources they write, states they wait for, databases they connect to.
+"""Use Matriarch as a user would: apply resources, wait for their states, and connect to databases.
 
-Shared by the demo, the benchmarks and the end-to-end tests, so that all three say the same thing in the same words.
-Nothing here looks behind the resources' status, the Lease and the Secrets.
+The demo, the benchmarks and the end-to-end tests share this module. It reads only the resources' status, the Lease and
+the Secrets.
 """
 
 from __future__ import annotations
@@ -33,10 +33,10 @@ def resource(kind: str, name: str, spec: Object, **metadata: Any) -> Object:
 
 
 def cluster_manifest(name: str, *, instances: int = 3, size: str = "1Gi", **spec: Any) -> Object:
-    """A DatabaseCluster as small as it gets; `spec` adds fields or replaces them."""
+    """Return a minimal DatabaseCluster. `spec` adds or overrides fields."""
     small = {"requests": {"cpu": "50m", "memory": "256Mi"}}
-    whole = {"version": "17", "instances": instances, "storage": {"size": size}, "resources": small, **spec}
-    return resource("DatabaseCluster", name, whole)
+    full_spec = {"version": "17", "instances": instances, "storage": {"size": size}, "resources": small, **spec}
+    return resource("DatabaseCluster", name, full_spec)
 
 
 def s3_store(name: str, bucket: str, endpoint: str, secret: str, prefix: str = "") -> Object:
@@ -64,7 +64,7 @@ class Cluster:
 
     @property
     def primary(self) -> str:
-        """The instance that takes writes, by the status."""
+        """The primary's name, according to the status."""
         found = self.status().get("primary")
         if not found:
             raise DevError(f"DatabaseCluster {self.name} has no primary in its status")
@@ -80,21 +80,21 @@ class Cluster:
         return int(self.lease_state()["epoch"])
 
     def apply(self, **spec: Any) -> None:
-        """Creates or changes it by `kubectl apply`, which waits for nothing."""
+        """Create or update the cluster with `kubectl apply`, without waiting."""
         self.kubectl.apply(cluster_manifest(self.name, **spec), namespace=self.namespace)
 
     def patch(self, spec: Object) -> None:
         self.kubectl.patch("databasecluster", self.name, self.namespace, {"spec": spec})
 
     def wait_ready(self, *, timeout: float = 180, tick: Progress = None) -> Object:
-        """Until `Ready` is True for the newest spec and every instance is; returns the object."""
+        """Wait until `Ready` is True for the current generation and all instances are ready. Return the object."""
 
         def seen() -> Object | None:
             found = self.get()
             if not found or not holds(found, "Ready"):
                 return None
-            wanted = total_instances(found)
-            return found if found["status"].get("readyInstances") == wanted else None
+            expected = total_instances(found)
+            return found if found["status"].get("readyInstances") == expected else None
 
         what = f"DatabaseCluster {self.name} with all instances ready"
         return wait(what, seen, timeout=timeout, tick=tick, show=self.describe, error=NotReadyError)
@@ -110,25 +110,26 @@ class Cluster:
         return "/var/lib/matriarch"
 
     def instances(self) -> list[str]:
-        """Every instance's name, by the status."""
+        """Return the instance names from the status."""
         return [str(instance["name"]) for instance in self.status().get("instanceStatuses", [])]
 
     def hand_over(self, instance: str) -> None:
         """Asks for a planned switchover to this instance, and does not wait for it.
 
-        A wish that stands in the spec already, from before a failover, is no new wish: it is taken back first.
+        If `spec.primary` still names this instance from before a failover, it is cleared first, so that the request
+        counts as new.
         """
         if (self.get() or {})["spec"].get("primary") == instance:
             self.patch({"primary": None})
         self.patch({"primary": instance})
 
     def wait_primary(self, instance: str, *, timeout: float = 60) -> None:
-        """Until the status names this instance as primary."""
+        """Wait until the status names this instance as primary."""
         what = f"{instance} as primary of {self.name}"
         wait(what, lambda: self.status().get("primary") == instance or None, timeout=timeout, show=self.describe)
 
     def describe(self) -> str:
-        """The state in a few lines, for an error's end."""
+        """Summarize the cluster's state for an error message."""
         found = self.get()
         if not found:
             return f"DatabaseCluster {self.name} is not there"
@@ -136,8 +137,8 @@ class Cluster:
         ready = condition(found, "Ready")
         lines = [f"{self.name}: phase {status.get('phase')}, Ready {ready.get('status')}: {ready.get('message', '')}"]
         for instance in status.get("instanceStatuses", []):
-            told = ("role", "state", "ready", "timeline", "lsn", "lagBytes", "node", "message")
-            lines.append(f"  {instance['name']}: " + ", ".join(f"{k} {instance[k]}" for k in told if k in instance))
+            fields = ("role", "state", "ready", "timeline", "lsn", "lagBytes", "node", "message")
+            lines.append(f"  {instance['name']}: " + ", ".join(f"{k} {instance[k]}" for k in fields if k in instance))
         return "\n".join(lines)
 
     def credentials(self) -> Mapping[str, str]:
@@ -168,7 +169,7 @@ class Database:
         return urlsplit(self.uri).username or ""
 
     def run(self, work: Callable[[Any], Awaitable[T]], *, timeout: float = 60) -> T:
-        """Opens a connection, gives it to `work`, closes it. Errors of asyncpg come through."""
+        """Run `work` on a new connection, then close it. asyncpg's errors propagate."""
 
         async def connected() -> Any:
             import asyncpg
@@ -192,15 +193,15 @@ class Database:
                 finally:
                     connection.terminate()
 
-        async def tidied() -> T:
+        async def session_with_cleanup() -> T:
             try:
                 return await session()
             except BaseException:
-                await asyncio.sleep(0.05)  # a connection that came to nothing is closed in the loop's next turns
+                await asyncio.sleep(0.05)  # let the event loop finish closing a failed connection
                 raise
 
         with asyncio.Runner(loop_factory=lambda: Resolver(self.names)) as runner:
-            return runner.run(tidied())
+            return runner.run(session_with_cleanup())
 
     def value(self, sql: str, *arguments: object, timeout: float = 60) -> Any:
         """The first column of the first row."""
@@ -215,12 +216,12 @@ class Database:
         return self.run(fetch, timeout=timeout)
 
     def execute(self, sql: str, *, timeout: float = 60) -> None:
-        """One statement or several."""
+        """Execute one or more statements."""
         self.run(lambda c: c.execute(sql), timeout=timeout)
 
 
 def one_shot(kubectl: Kubectl, manifest: Object, namespace: str, *, timeout: float, tick: Progress = None) -> Object:
-    """Applies a Backup or a Restore and waits for its end; raises DevError with its own words when it failed."""
+    """Apply a Backup or a Restore and wait until it ends. Raises DevError with its message if it fails."""
     kind = manifest["kind"]
     name = manifest["metadata"]["name"]
     kubectl.apply(manifest, namespace=namespace)

@@ -1,8 +1,8 @@
-"""`kubectl get` without a process, for the local Kubernetes.
+"""An in-process `kubectl get` for the local Kubernetes.
 
-A wait looks four times a second, and every start of kubectl takes up to 0.2 s of a processor: on two cores that is a
-fifth of the machine, taken from what is waited for and from what is measured. Only the plain cases are answered here.
-All others raise `NotPlain`, and kubectl is asked, so that errors come in its words.
+A wait polls four times a second, and each start of kubectl costs up to 0.2 CPU seconds. That takes a fifth of a
+two-core machine from the system under test. Only simple cases are handled here. The others raise `NotPlain`, and the
+caller falls back to kubectl, which also gives the usual error messages.
 """
 
 from __future__ import annotations
@@ -19,17 +19,17 @@ if TYPE_CHECKING:
     from pathlib import Path
 
 Object = dict[str, Any]
-PATIENCE = 5.0  # seconds; kubectl goes on from there
+TIMEOUT = 5.0  # seconds before falling back to kubectl
 _DISCOVERY = "application/json;g=apidiscovery.k8s.io;v=v2;as=APIGroupDiscoveryList"
 
 
-class NotPlain(Exception):  # noqa: N818 - no error: the slower way is taken
-    """Not a local cluster, an unknown kind, a refusal or no answer."""
+class NotPlain(Exception):  # noqa: N818 - not an error, but a fallback to kubectl
+    """The read needs kubectl: the cluster is not local, the kind is unknown, or the request failed."""
 
 
 @dataclass(frozen=True, slots=True)
 class Resource:
-    """Where the API server has a kind."""
+    """The API endpoint of a kind."""
 
     api_version: str
     plural: str
@@ -42,13 +42,13 @@ class Resource:
         return f"{root}/{self.api_version}{scope}/{self.plural}"
 
     def shown(self, item: Object) -> Object:
-        """As kubectl prints it: items of a list have no kind of their own, and who set which field is left out."""
+        """Return the item as kubectl prints it: with apiVersion and kind, and without managedFields."""
         item["metadata"].pop("managedFields", None)
         return {"apiVersion": self.api_version, "kind": self.kind, **item}
 
 
 def resources(groups: list[Object]) -> dict[str, Resource]:
-    """By every name that kubectl takes for them, in lower case. Of two with one name the first group's counts."""
+    """Index resources by each lower-case name that kubectl accepts. The first group wins a name conflict."""
     known: dict[str, Resource] = {}
     for group in groups:
         for version in group["versions"][:1]:  # the preferred one
@@ -64,16 +64,16 @@ def resources(groups: list[Object]) -> dict[str, Resource]:
 
 @dataclass(slots=True)
 class Reads:
-    """One API server. Every call has a connection of its own: threads share nothing, and none outlives a fault."""
+    """Reads from one API server. Each call opens its own connection, so it is safe across threads and faults."""
 
     server: str
     context: ssl.SSLContext
     _known: dict[str, Resource] = field(default_factory=dict)
 
     def get(self, kind: str, name: str, namespace: str | None) -> Object | None:
-        """The object, or None when it is not there. Raises NotPlain."""
+        """Return the object, or None if it does not exist. Raises NotPlain."""
         resource = self._resource(kind)
-        status, found = self._ask(f"{resource.path(namespace or 'default')}/{quote(name, safe='')}")
+        status, found = self._request(f"{resource.path(namespace or 'default')}/{quote(name, safe='')}")
         if name and status == 200:
             return resource.shown(found)
         if status == 404 and found.get("details", {}).get("name") == name:  # else the kind is gone
@@ -83,25 +83,25 @@ class Reads:
     def list(self, kind: str, namespace: str | None, labels: str) -> list[Object]:
         """All of a kind that have these labels, in one namespace or in all. Raises NotPlain."""
         resource = self._resource(kind)
-        status, found = self._ask(f"{resource.path(namespace)}?labelSelector={quote(labels, safe='')}")
+        status, found = self._request(f"{resource.path(namespace)}?labelSelector={quote(labels, safe='')}")
         if status != 200:
             raise NotPlain
         return [resource.shown(item) for item in found["items"]]
 
     def _resource(self, kind: str) -> Resource:
-        if kind.lower() not in self._known:  # its definition may have come since
-            answers = [self._ask(path, _DISCOVERY)[1] for path in ("/api", "/apis")]
-            self._known = resources([group for answer in answers for group in answer.get("items", ())])
+        if kind.lower() not in self._known:  # its CRD may be new
+            responses = [self._request(path, _DISCOVERY)[1] for path in ("/api", "/apis")]
+            self._known = resources([group for response in responses for group in response.get("items", ())])
         if (resource := self._known.get(kind.lower())) is None:
             raise NotPlain
         return resource
 
-    def _ask(self, path: str, accept: str = "application/json") -> tuple[int, Object]:
-        connection = http.client.HTTPSConnection(self.server, timeout=PATIENCE, context=self.context)
+    def _request(self, path: str, accept: str = "application/json") -> tuple[int, Object]:
+        connection = http.client.HTTPSConnection(self.server, timeout=TIMEOUT, context=self.context)
         try:
             connection.request("GET", path, headers={"Accept": accept})
-            answer = connection.getresponse()
-            return answer.status, json.loads(answer.read())
+            response = connection.getresponse()
+            return response.status, json.loads(response.read())
         except (OSError, http.client.HTTPException, ValueError) as e:
             raise NotPlain from e
         finally:
@@ -109,7 +109,7 @@ class Reads:
 
 
 def of(kubeconfig: Path) -> Reads:
-    """For the administrator's kubeconfig of a local cluster, beside which its keys lie. Raises NotPlain."""
+    """Return the reader for a local cluster's admin kubeconfig, using the keys next to it. Raises NotPlain."""
     if kubeconfig.name != "admin.kubeconfig":
         raise NotPlain
     try:
@@ -120,7 +120,7 @@ def of(kubeconfig: Path) -> Reads:
 
 @functools.lru_cache(maxsize=8)
 def _of(kubeconfig: Path, text: str) -> Reads:
-    """By the text too: a cluster that is made again under its name has other keys."""
+    """`text` is part of the cache key, because a recreated cluster has the same path but new keys."""
     pki = kubeconfig.with_name("pki")
     context = ssl.create_default_context(cafile=pki / "ca.crt")
     context.load_cert_chain(pki / "admin.crt", pki / "admin.key")

@@ -45,7 +45,7 @@ The operator needs one of these:
 
 @dataclass(frozen=True, slots=True)
 class Nodes:
-    """What can be done to the machines of a local cluster; nodes by their Kubernetes names."""
+    """Fault injection for a local cluster. Nodes are identified by their Kubernetes names."""
 
     cluster: names.Cluster
 
@@ -54,14 +54,14 @@ class Nodes:
         faults.cut_link(self.cluster, node, Direction(direction))
 
     def refuse(self, node: str) -> None:
-        """Reset and refuse all that goes to or from the node's pods; `heal` ends it."""
+        """Reset or refuse all connections to and from the node's Pods, until `heal`."""
         faults.refuse_link(self.cluster, node)
 
     def heal(self, node: str) -> None:
         faults.heal_link(self.cluster, node)
 
     def kill_node(self, node: str) -> None:
-        """Switch the node off: silent, no process survives."""
+        """Simulate a power loss: cut the node's link and kill all its processes."""
         faults.kill_node(self.cluster, node)
 
     def start_node(self, node: str) -> None:
@@ -78,11 +78,11 @@ class Nodes:
         faults.start_api_server(self.cluster)
 
     def copy_etcd(self) -> None:
-        """Remember all that the API server knows now."""
+        """Take a snapshot of etcd."""
         snapshot.take(self.cluster)
 
     def restore_etcd(self) -> None:
-        """Put back what was remembered last, as an administrator restores a backup of etcd."""
+        """Restore the latest snapshot, as an administrator restores an etcd backup."""
         snapshot.put_back(self.cluster)
 
     def s3(self) -> s3.S3Server:
@@ -92,7 +92,7 @@ class Nodes:
 
 @dataclass(frozen=True, slots=True)
 class Ground:
-    """A cluster that is up: how to reach it and what it can do. `nodes` is None where faults are not to be had."""
+    """A running Kubernetes cluster. `nodes` is None if it does not support node faults."""
 
     kind: Kind
     name: str
@@ -135,7 +135,7 @@ class Ground:
         return image.name
 
     def s3(self) -> s3.S3Server:
-        """A real S3 server that pods and this machine reach at the same address; the cluster's end is its end."""
+        """Return an S3 server that Pods and the host reach at the same address. It stops with the cluster."""
         if self.nodes:
             return self.nodes.s3()
         return s3.ensure(STATE / f"s3-{self.name}", address=_address_for_pods(self.kind), port=7070)
@@ -162,12 +162,12 @@ def _address_for_pods(cluster_type: Kind) -> str:
 
 
 def chosen(environment: Mapping[str, str], *, engine: bool) -> Kind:
-    """Which way is taken; `engine` says whether a container engine answers and kind is installed."""
-    wanted = environment.get("CLUSTER", "")
-    if wanted in {"existing", "kind", "kubebox"}:
-        return wanted  # type: ignore[return-value]  # one of the three, as just seen
-    if wanted:
-        raise DevError(f"CLUSTER is `{wanted}`; it can be existing, kind or kubebox")
+    """Choose the cluster type. `engine` is whether a container engine is running and kind is installed."""
+    requested = environment.get("CLUSTER", "")
+    if requested in {"existing", "kind", "kubebox"}:
+        return requested  # type: ignore[return-value]  # one of the three, as just seen
+    if requested:
+        raise DevError(f"CLUSTER is `{requested}`; it can be existing, kind or kubebox")
     return "kind" if engine else "kubebox"
 
 
@@ -201,7 +201,7 @@ def check() -> Kind:
 
 
 def up(name: str = "dev", *, nodes: int = 3) -> Ground:
-    """A working cluster of this name: the one that is up, or a new one."""
+    """Return the named cluster, starting it if necessary."""
     selection = selected()
     if selection == "existing":
         return Ground(selection, name, existing.kubeconfig())
@@ -212,7 +212,7 @@ def up(name: str = "dev", *, nodes: int = 3) -> Ground:
 
 
 def find(name: str = "dev") -> Ground:
-    """The cluster of this name that is up. Raises DevError when there is none."""
+    """Return the named running cluster. Raises DevError if there is none."""
     if os.environ.get("CLUSTER") == "existing":
         return Ground("existing", name, existing.kubeconfig())
     if name in names.registered():

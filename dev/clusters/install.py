@@ -65,7 +65,7 @@ class Helm:
 
 
 def values(images: Mapping[str, str]) -> dict[str, Any]:
-    """The chart's values for images that lie on the nodes, by the names that `Ground.load_images` gives."""
+    """Return the chart's values for the image names from `Ground.load_images`."""
     repository, _, tag = images["operator"].rpartition(":")
     postgres = {"17": images["postgres"]} | ({"18": images["postgres-18"]} if "postgres-18" in images else {})
     return {"image": {"repository": repository, "tag": tag}, "postgres": {"images": postgres}}
@@ -80,7 +80,7 @@ def active_operator(kubectl: Kubectl, namespace: str = NAMESPACE) -> str:
 
 
 def main() -> None:
-    """The present sources' images, on the nodes or in the registry, and the chart with their names."""
+    """Load or push the images of the current sources, and install the chart with them."""
     parser = argparse.ArgumentParser(prog="python -m dev.install", description=(main.__doc__ or "").strip())
     parser.add_argument("--name", default=os.environ.get("NAME") or "dev", help="the local Kubernetes (default: dev)")
     parser.add_argument("--postgres-18", action="store_true", help="also build and load the image of PostgreSQL 18")

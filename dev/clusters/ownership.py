@@ -1,7 +1,7 @@
-"""What the demo, the tests and the benchmarks may replace on a cluster that is a user's own: only what they made.
+"""Keep the demo, the tests and the benchmarks from replacing namespaces that they did not create.
 
-On the clusters that `dev.clusters.cluster` makes everything is theirs. With CLUSTER=existing a namespace of the same
-name may hold somebody's databases, so there only those with this label are used, and deleted.
+They own everything on a cluster that `dev.clusters.cluster` created. With CLUSTER=existing, a namespace of the same
+name may hold a user's databases, so only namespaces with this label are reused or deleted.
 """
 
 from __future__ import annotations
@@ -16,9 +16,9 @@ VALUE = "development"
 
 
 def own_namespace(kubectl: Kubectl, name: str, *, empty: bool = False, **labels: str) -> str:
-    """Makes the namespace, or takes the one of an earlier run; `empty`: without what that run left.
+    """Create the namespace, or reuse that of an earlier run. With `empty`, recreate it.
 
-    Raises DevError when there is one that was not made here.
+    Raises DevError if it exists and these tools did not create it.
     """
     found = kubectl.get("namespace", name)
     if found is not None:

@@ -1,4 +1,4 @@
-"""`python -m dev.codepal`: CodePal's schema and rows into the database of DATABASE_URL, PostgreSQL or `file:`."""
+"""Load CodePal's schema and rows into DATABASE_URL, which is a PostgreSQL or `file:` URL."""
 
 from __future__ import annotations
 

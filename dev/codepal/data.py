@@ -1,8 +1,7 @@
 """CodePal's rows, made from a seed: the same seed and scale give the same rows on every machine and Python.
 
-They are what an application of this kind holds, with the values that break careless dumps among them: quotes,
-backslashes, tabs, line ends, other scripts, NULL beside the empty string, documents, bytes, addresses, and a table
-without a primary key.
+The data is typical of such an application, and includes cases that break naive dumps: quotes, backslashes, tabs,
+newlines, non-Latin scripts, NULL and empty strings, JSON, bytes, IP addresses, and a table without a primary key.
 """
 
 from __future__ import annotations
@@ -112,7 +111,7 @@ def tables(seed: int = 1, scale: Scale = Scale()) -> Iterator[tuple[str, Iterato
         "VerificationToken": _verification,
         "APIKey": lambda r, i: _api_key(r, i, r.choice(users)),
         "Project": lambda r, i: _project(r, i, projects[i], r.choice(users)),
-        # Distinct by construction: a project's members are consecutive users from a place of its own.
+        # Distinct by construction: a project's members are consecutive users from a per-project offset.
         "ProjectMember": lambda r, i: _member(r, i, projects[i % len(projects)], users, i // len(projects)),
         "ProjectFile": lambda r, i: _file(r, i, r.choice(projects)),
     }

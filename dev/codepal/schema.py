@@ -52,7 +52,7 @@ def migrations(folder: Path = MIGRATIONS) -> list[Migration]:
 
 
 async def deploy(connection: Connection) -> list[str]:
-    """Applies what is not applied yet, all of it or nothing; returns the names of what it applied.
+    """Apply the pending migrations in one transaction, and return their names.
 
     Raises ValueError when an applied migration's file was changed since.
     """

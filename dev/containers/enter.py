@@ -3,7 +3,7 @@
     python dev/containers/enter.py JSON PROGRAM [ARGUMENT...]
 
 The program is PID 1 of its own PID, mount, IPC and UTS namespaces, on a read-only root, as an unprivileged user without
-capabilities. This process stays outside, hands signals on and ends with the program's status; when it is killed, the
+capabilities. This process stays outside, forwards signals and exits with the program's status; when it is killed, the
 kernel kills everything inside.
 """
 
@@ -43,7 +43,7 @@ _libc = ctypes.CDLL(None, use_errno=True)
 
 @dataclass(frozen=True, slots=True)
 class Spec:
-    """What the program sees. Paths on the left side of `binds` are inside, on the right side outside."""
+    """The program's environment. `binds` and `read_only` map paths inside to paths on the host."""
 
     root: str
     uid: int = 999
@@ -52,7 +52,7 @@ class Spec:
     netns: str = ""  # a path such as /run/netns/x; empty: the caller's
     binds: dict[str, str] = field(default_factory=dict)
     read_only: dict[str, str] = field(default_factory=dict)
-    scratch: list[str] = field(default_factory=list)  # empty memory file systems of the user's own
+    scratch: list[str] = field(default_factory=list)  # empty tmpfs mounts owned by the user
     env: dict[str, str] = field(default_factory=dict)
     cwd: str = "/"
 
@@ -116,26 +116,26 @@ def _build_root(spec: Spec) -> None:
     os.chdir(spec.cwd)
 
 
-def _drop_rights(spec: Spec) -> None:
+def _drop_privileges(spec: Spec) -> None:
     capability = 0
-    while _libc.prctl(PR_CAPBSET_DROP, capability, 0, 0, 0) == 0:  # until the kernel knows no such capability
+    while _libc.prctl(PR_CAPBSET_DROP, capability, 0, 0, 0) == 0:  # fails after the last capability
         capability += 1
     os.setgroups([])
     os.setgid(spec.gid)
     os.setuid(spec.uid)
     _check(_libc.prctl(PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0), "no_new_privs")
-    # Last: a change of user clears it.
+    # This must come last, because setuid clears it.
     _check(_libc.prctl(PR_SET_PDEATHSIG, signal.SIGKILL, 0, 0, 0), "parent death signal")
 
 
-def _become(spec: Spec, argv: list[str]) -> None:
-    """In the child: never returns."""
+def _exec_child(spec: Spec, argv: list[str]) -> None:
+    """Set up the child process and exec the program. Never returns."""
     try:
         os.setsid()
         _build_root(spec)
         raw = spec.hostname.encode()
         _check(_libc.sethostname(raw, len(raw)), "sethostname")
-        _drop_rights(spec)
+        _drop_privileges(spec)
         os.execvpe(argv[0], argv, spec.env)
     except OSError as e:
         os.write(2, f"enter: {argv[0]}: {e}\n".encode())
@@ -149,20 +149,20 @@ def main() -> int:
         with Path(spec.netns).open() as f:
             _check(_libc.setns(f.fileno(), CLONE_NEWNET), f"enter {spec.netns}")
     _check(_libc.unshare(CLONE_NEWNS | CLONE_NEWUTS | CLONE_NEWIPC | CLONE_NEWPID), "unshare (needs root)")
-    passed_on = (signal.SIGTERM, signal.SIGINT, signal.SIGQUIT, signal.SIGHUP, signal.SIGUSR1, signal.SIGUSR2)
-    signal.pthread_sigmask(signal.SIG_BLOCK, passed_on)
+    forwarded = (signal.SIGTERM, signal.SIGINT, signal.SIGQUIT, signal.SIGHUP, signal.SIGUSR1, signal.SIGUSR2)
+    signal.pthread_sigmask(signal.SIG_BLOCK, forwarded)
     child = os.fork()
     if child == 0:
-        signal.pthread_sigmask(signal.SIG_UNBLOCK, passed_on)
-        _become(spec, argv)
+        signal.pthread_sigmask(signal.SIG_UNBLOCK, forwarded)
+        _exec_child(spec, argv)
 
-    def hand_on(number: int, _frame: object) -> None:
+    def forward(number: int, _frame: object) -> None:
         with contextlib.suppress(ProcessLookupError):
             os.kill(child, number)
 
-    for number in passed_on:
-        signal.signal(number, hand_on)
-    signal.pthread_sigmask(signal.SIG_UNBLOCK, passed_on)
+    for number in forwarded:
+        signal.signal(number, forward)
+    signal.pthread_sigmask(signal.SIG_UNBLOCK, forwarded)
     _, status = os.waitpid(child, 0)
     code = os.waitstatus_to_exitcode(status)
     return code if code >= 0 else 128 - code

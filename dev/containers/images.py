@@ -89,7 +89,7 @@ class Recipe:
         return self.root / "operator" / "matriarch"
 
     def copied_to(self, root: Path) -> Recipe:
-        """The same with its files copied: what is hashed is then what is built, even while somebody edits the tree.
+        """Return the recipe for a copy of its files, so that the build matches the hash even if the tree is edited.
 
         The copy holds exactly what the Containerfile may copy, so that nothing else of the tree can reach an image.
         """
@@ -123,7 +123,7 @@ def postgres_recipe(version: str) -> Recipe:
 
 
 def digest(parts: Iterable[tuple[str, bytes]]) -> str:
-    """12 hex digits over named contents; neither order of arrival nor file times matter."""
+    """Hash named contents to 12 hex digits, independent of their order and of file times."""
     h = hashlib.sha256()
     for name, content in sorted(parts):
         h.update(f"{len(name)}:{name}:{len(content)}:".encode())
@@ -347,20 +347,20 @@ def _build(containerfile: Path, context: Path, target: str, name: str, log_name:
     """Build one stage of a Containerfile, with those of the build arguments that are not empty."""
     _need_engine()
     if engine() == "docker":
-        words = ["docker", "build"]
+        argv = ["docker", "build"]
     else:
         # Unlike BuildKit, buildah runs one stage at a time by default, and needs seconds to find each cached layer.
-        words = ["buildah", "build", "--isolation", "chroot", "--layers", "--jobs", "8"]
+        argv = ["buildah", "build", "--isolation", "chroot", "--layers", "--jobs", "8"]
     for key, value in {**arguments, "BASE": _make_base()}.items():
-        words += ["--build-arg", f"{key}={value}"] if value else []
+        argv += ["--build-arg", f"{key}={value}"] if value else []
     say(f"building {name}")
-    words += [*_platform_flags(), "--network", "host", "--target", target, "--tag", name]
+    argv += [*_platform_flags(), "--network", "host", "--target", target, "--tag", name]
     log = _folder(CACHE / "logs") / f"image-{log_name}-{target}.log"
     with tempfile.TemporaryDirectory(prefix="matriarch-secrets-") as folder, log.open("w") as f:
         for key, path in write_secrets(Path(folder)).items():
-            words += ["--secret", f"id={key},src={path}"]
+            argv += ["--secret", f"id={key},src={path}"]
         done = subprocess.run(
-            [*words, "--file", str(containerfile), str(context)],
+            [*argv, "--file", str(containerfile), str(context)],
             stdout=f,
             stderr=f,
             stdin=subprocess.DEVNULL,
@@ -385,7 +385,7 @@ def _cause(log: str) -> str:
 
 
 def dependencies() -> str:
-    """Changes with what all images are made of but the project's own code."""
+    """Return a hash of all the images' inputs except the project's own code."""
     return digest((name, runtime_tag(recipe, base_image()).encode()) for name, recipe in RECIPES.items())
 
 
@@ -396,7 +396,7 @@ def _copied(recipe: Recipe) -> Iterator[Recipe]:
 
 
 def runtime(recipe: Recipe) -> str:
-    """The name of the image without the project's code; built when it is not there."""
+    """Return the name of the image without the project's code, building it if necessary."""
     _refresh_if_requested()
     with _copied(recipe) as copy:
         return _runtime(copy)
@@ -421,7 +421,7 @@ def image_name(recipe: Recipe) -> str:
 
 
 def build(recipe: Recipe) -> Image:
-    """The image of the present sources, built and exported when it is not there."""
+    """Return the image of the current sources, building and exporting it if necessary."""
     _refresh_if_requested()
     with _copied(recipe) as copy:
         image = archived(image_name(copy))
@@ -442,7 +442,7 @@ def build(recipe: Recipe) -> Image:
 
 
 def build_file(name: str, containerfile: Path) -> Image:
-    """An image that is no part of the product: all that is in it is in its Containerfile, which copies nothing."""
+    """Build an auxiliary image from a self-contained Containerfile, with an empty build context."""
     tag = digest(
         [("base", (base_image() + _foreign_platform()).encode()), ("Containerfile", containerfile.read_bytes())]
     )
@@ -462,16 +462,16 @@ def archived(name: str) -> Image:
 
 
 def export(image: Image) -> None:
-    """Write an image's archive; a file under its final name is always whole."""
+    """Write an image's archive atomically, unless it exists."""
     if image.archive.exists():
         return
-    half = _folder(image.archive.parent) / f"{image.archive.name}.{os.getpid()}.half"
-    half.unlink(missing_ok=True)
+    staging = _folder(image.archive.parent) / f"{image.archive.name}.{os.getpid()}.half"
+    staging.unlink(missing_ok=True)
     if engine() == "docker":
-        run("docker", "save", "--output", half, image.name)
+        run("docker", "save", "--output", staging, image.name)
     else:
-        run("buildah", "push", "--quiet", image.name, f"docker-archive:{half}:{image.name}")
-    half.rename(image.archive)
+        run("buildah", "push", "--quiet", image.name, f"docker-archive:{staging}:{image.name}")
+    staging.rename(image.archive)
 
 
 def _prune(recipe: Recipe, keep: Image) -> None:

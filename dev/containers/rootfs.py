@@ -1,6 +1,6 @@
-"""The postgres image's root file system, so that tests without Kubernetes meet the PostgreSQL that ships.
+"""The postgres image's root file system, which lets tests without Kubernetes run the shipped PostgreSQL.
 
-    python -m dev.rootfs                      prints its folder, made when it is not there
+    python -m dev.rootfs                      prints its folder, after creating it if necessary
     python -m dev.rootfs run [--data DIR] -- postgres --version
     python -m dev.rootfs --version 18 run -- pg_upgrade --version
 
@@ -63,7 +63,7 @@ class Rootfs:
         made and given to uid 999. Without them these are memory file systems that end with the program. `binds` and
         `read_only` mount more (inside -> outside); new mount points work below /run, /tmp and /etc/matriarch.
         `netns` is a path such as /run/netns/x; empty means the caller's network.
-        SIGTERM and friends are handed on; SIGKILL of the returned command kills everything inside.
+        SIGTERM and similar signals are forwarded; SIGKILL of the returned command kills everything inside.
         """
         mounts = {inside: str(outside) for inside, outside in (binds or {}).items()}
         scratch = []
@@ -91,30 +91,30 @@ class Rootfs:
         return [sys.executable, "-I", enter.__file__, json.dumps(asdict(spec)), *argv]
 
     def compile(self) -> None:
-        """Writes the bytecode of the package for the image's Python, as the image has it; what is up to date stays.
+        """Precompile the package's changed files for the image's Python, as the image build does.
 
         Programs inside can't write it, and each would take a second longer to start than in a Pod.
         """
         owner = self.package.stat()
         spec = enter.Spec(str(self.path), owner.st_uid, owner.st_gid, binds={PACKAGE: str(self.package)}, env=ENV)
         inside = ("python", "-m", "compileall", "-q", PACKAGE)
-        # A file that does not compile is told by the test that needs it.
+        # Ignore failures: the test that imports a broken file reports it.
         succeeds(sys.executable, "-I", enter.__file__, json.dumps(asdict(spec)), *inside)
 
-    def run(self, argv: Sequence[str], *, stdin: str | None = None, timeout: float = 120, **how: object) -> str:
-        """The output of a program inside that must succeed. `how` is what `command` takes."""
-        return run(*self.command(argv, **how), stdin=stdin, timeout=timeout)  # type: ignore[arg-type]  # passed through
+    def run(self, argv: Sequence[str], *, stdin: str | None = None, timeout: float = 120, **options: object) -> str:
+        """Run a program inside and return its output. `options` is passed to `command`."""
+        return run(*self.command(argv, **options), stdin=stdin, timeout=timeout)  # type: ignore[arg-type]  # passed through
 
     def popen(
-        self, argv: Sequence[str], *, stdout: object = None, stderr: object = None, **how: object
+        self, argv: Sequence[str], *, stdout: object = None, stderr: object = None, **options: object
     ) -> subprocess.Popen[bytes]:
         """Start a program inside; its pid is the outer process's (see `command` for signals)."""
-        words = self.command(argv, **how)  # type: ignore[arg-type]  # passed through
+        words = self.command(argv, **options)  # type: ignore[arg-type]  # passed through
         return subprocess.Popen(words, stdin=subprocess.DEVNULL, stdout=stdout, stderr=stderr)  # type: ignore[call-overload,no-any-return]  # as Popen takes them
 
 
 def inner_pid(outer: int) -> int:
-    """The pid, as this machine counts, of the program that `Rootfs.popen` started as `outer`."""
+    """Return the host PID of the program that `Rootfs.popen` started as `outer`."""
     children = Path(f"/proc/{outer}/task/{outer}/children").read_text().split()
     if not children:
         raise DevError(f"process {outer} runs nothing inside (any more)")
@@ -148,29 +148,29 @@ def of_image(name: str) -> Rootfs:
 
 
 def _export(image: str, path: Path) -> None:
-    half = path.with_name(f"{path.name}.half")
-    shutil.rmtree(half, ignore_errors=True)
-    half.mkdir(parents=True)
+    staging = path.with_name(f"{path.name}.half")
+    shutil.rmtree(staging, ignore_errors=True)
+    staging.mkdir(parents=True)
     if images.engine() == "docker":
         container = run("docker", "create", image, "true").strip()
         try:
-            run("sh", "-c", f"docker export {container} | tar -x -C '{half}'")
+            run("sh", "-c", f"docker export {container} | tar -x -C '{staging}'")
         finally:
             succeeds("docker", "rm", container)
     else:
         container = run("buildah", "from", image).strip()
         try:
-            run("cp", "-a", f"{run('buildah', 'mount', container).strip()}/.", half)
+            run("cp", "-a", f"{run('buildah', 'mount', container).strip()}/.", staging)
         finally:
             succeeds("buildah", "rm", container)
     for folder in (PACKAGE, "/etc/matriarch"):
-        (half / folder.lstrip("/")).mkdir(parents=True, exist_ok=True)
+        (staging / folder.lstrip("/")).mkdir(parents=True, exist_ok=True)
     for file in ("etc/resolv.conf", "etc/hosts"):
-        (half / file).touch()
-    os.utime(half)  # `cp -a` brought the image's time
-    half.rename(path)
+        (staging / file).touch()
+    os.utime(staging)  # `cp -a` brought the image's time
+    staging.rename(path)
     for old in FOLDER.glob("*"):
-        # Another clone may be running programs of its own Containerfile's file system: keep what was made lately.
+        # Keep recent exports, because another clone may still be running programs from its own.
         if old != path and old.stat().st_mtime < path.stat().st_mtime - 14 * 86400:
             shutil.rmtree(old, ignore_errors=True)
 

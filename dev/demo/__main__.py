@@ -1,4 +1,4 @@
-"""`make demo`: tells the story step by step, and leaves everything up to play with."""
+"""`make demo`: run the demo's steps, and leave the cluster running for the user to explore."""
 
 from __future__ import annotations
 
@@ -23,8 +23,8 @@ STEPS = 18
 SWITCH = f'{{"spec":{{"primary":"{CLUSTER}-3"}}}}'
 
 
-def tell(display: Display, demo: Demo) -> None:
-    """All steps; the first one that fails ends it."""
+def run_steps(display: Display, demo: Demo) -> None:
+    """Run all steps, stopping at the first failure."""
     with display.step("CodePal in a SQLite file") as step:
         demo.codepal(step)
     with display.step("matriarch backup: the SQLite file to a directory") as step:
@@ -72,8 +72,8 @@ def clean_up_command() -> str:
     return f"make cluster-down {'CLUSTER=existing' if os.environ.get('CLUSTER') == 'existing' else f'NAME={NAME}'}"
 
 
-def ending(display: Display, demo: Demo) -> None:
-    """The figures that matter, and what to try next."""
+def print_summary(display: Display, demo: Demo) -> None:
+    """Print the key results and commands to try next."""
     display.summary()
     display.say(
         f"\n  Writes paused for {demo.seen.gap.seconds:.2f} s when the primary was killed and none of"
@@ -107,19 +107,19 @@ def main() -> int:
     display = Display(STEPS)
     demo = Demo(Path(tempfile.mkdtemp(prefix="matriarch-demo-")))
     try:
-        tell(display, demo)
+        run_steps(display, demo)
     except DevError as e:
         display.say(f"\n{display.paint('The demo stopped:', '31;1')} {e}\n")
         display.say(f"Everything stays up for inspection. Run the demo again, or remove it: `{clean_up_command()}`.")
         return 1
     except KeyboardInterrupt:
-        display.say("\nstopped; what is up stays up")
+        display.say("\nstopped; the cluster is left running")
         return 130
-    except Exception:  # noqa: BLE001 - the last line of defence of a program for people
+    except Exception:  # noqa: BLE001 - top-level handler that asks for a bug report
         traceback.print_exc()
-        display.say("\nThe demo stopped by an error of its own: please report the lines above.")
+        display.say("\nThe demo stopped with an internal error: please report the lines above.")
         return 1
-    ending(display, demo)
+    print_summary(display, demo)
     return 0
 
 

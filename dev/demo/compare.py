@@ -1,7 +1,7 @@
-"""Looks for itself whether a restored database is what was backed up.
+"""Verify independently that a restored database matches its backup.
 
-The manifest is read from the store and opened with the key; every table of the restored database is counted and hashed
-anew through an ordinary client connection. Nothing is taken from what the restore said of itself.
+The manifest is read from the store and decrypted. Every restored table is counted and hashed through an ordinary client
+connection. The Restore's own verification result is not used.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True, slots=True)
 class Compared:
-    """One table: what the manifest says and what the database has (None: the table is missing)."""
+    """A table's row count and hash in the manifest, and in the database (None if the table is missing)."""
 
     table: str
     rows: int
@@ -38,11 +38,11 @@ class Compared:
 
     def __str__(self) -> str:
         found = "is missing" if self.found is None else f"has {self.found[0]} rows, hash {self.found[1]}"
-        return f"{self.table} {found}; the manifest says {self.rows} rows, hash {self.hash}"
+        return f"{self.table} {found}; the manifest has {self.rows} rows, hash {self.hash}"
 
 
 def find_manifest(client: S3Client, bucket: str, status: Mapping[str, Any]) -> FullManifest:
-    """The manifest that a Backup's status names, by its own SHA-256."""
+    """Find the manifest whose SHA-256 is in the Backup's status."""
     seen = []
     for page in client.get_paginator("list_objects_v2").paginate(Bucket=bucket):
         for entry in page.get("Contents", []):
@@ -56,7 +56,7 @@ def find_manifest(client: S3Client, bucket: str, status: Mapping[str, Any]) -> F
 
 
 def compare(client: S3Client, bucket: str, status: Mapping[str, Any], key: str, uri: str) -> list[Compared]:
-    """Every table of the backup's only application database, in the manifest's order."""
+    """Compare every table of the backup's only application database, in the manifest's order."""
     opened: OpenedManifest = find_manifest(client, bucket, status).open(
         [Kek.parse(key.encode(), origin="the Secret with the backup's key")]
     )
@@ -67,15 +67,15 @@ def compare(client: S3Client, bucket: str, status: Mapping[str, Any], key: str, 
     return asyncio.run(_compare(database.tables, uri))
 
 
-async def _compare(wanted: tuple[Wanted, ...], uri: str) -> list[Compared]:
-    # The engine's own session: it fixes the text forms of values, on which a hash depends.
+async def _compare(expected: tuple[Wanted, ...], uri: str) -> list[Compared]:
+    # Use the backup engine's session settings, because the hash depends on the text format of values.
     session = await Server.from_url(uri).connect()
     try:
         found = {(t.schema, t.name): t for t in await fingerprint.find_tables(session)}
         seen = []
-        for table in wanted:
-            there = found.get((table.schema, table.name))
-            actual = await fingerprint.measure_table(session, table, there) if there else None
+        for table in expected:
+            restored = found.get((table.schema, table.name))
+            actual = await fingerprint.measure_table(session, table, restored) if restored else None
             label = f"{table.schema}.{table.name}"
             seen.append(Compared(label, table.rows, table.hash, (actual.rows, actual.hash) if actual else None))
         return seen

@@ -1,7 +1,7 @@
-"""What the demo prints: each step with its time, a sign of life when one takes long, a table at the end.
+"""The demo's output: each step with its duration, progress for slow steps, and a final summary.
 
-On a terminal a running step has one line that moves; elsewhere (a log, a pipe) it prints a line every few seconds.
-Colour only on a terminal and only without NO_COLOR.
+On a terminal, a running step updates one line in place. In a log or a pipe it prints a line every few seconds. Colour
+is used only on a terminal, and only without NO_COLOR.
 """
 
 from __future__ import annotations
@@ -17,9 +17,9 @@ from typing import TextIO
 
 from dev.host import listen
 
-QUIET = 2.0  # seconds that a step may take without a sign of life
-EVERY = 5.0  # seconds between two lines where nothing moves
-SIGNS = "⠋⠙⠹⠸⠼⠴⠦⠧⠇⠏"
+QUIET = 2.0  # seconds before the first progress line
+EVERY = 5.0  # seconds between progress lines without a terminal
+SPINNER = "⠋⠙⠹⠸⠼⠴⠦⠧⠇⠏"
 
 
 @dataclass(frozen=True, slots=True)
@@ -32,7 +32,7 @@ class Finished:
 
 
 class Step:
-    """The step at work. Set `note` to what is going on, `result` to what came out."""
+    """A running step. Set `note` to its current activity and `result` to its outcome."""
 
     def __init__(self, title: str) -> None:
         self.title = title
@@ -40,7 +40,7 @@ class Step:
         self.result = ""
 
     def tick(self, _waited: float) -> None:
-        """For waits that report progress: the sign of life is the display's business."""
+        """A no-op progress callback for waits. The display shows progress by itself."""
 
 
 class Display:
@@ -60,24 +60,24 @@ class Display:
         return time.monotonic() - self._started
 
     def paint(self, text: str, code: str) -> str:
-        """`text` in a colour or weight, where there is any."""
+        """Apply an ANSI style to `text`, if colour is enabled."""
         return f"\x1b[{code}m{text}\x1b[0m" if self._colour else text
 
     def say(self, text: str = "") -> None:
-        """A whole line."""
+        """Print a line."""
         print(text, file=self._stream, flush=True)
 
     @contextmanager
     def step(self, title: str) -> Iterator[Step]:
-        """A step from its start to its end; an exception ends it as failed and goes on its way."""
+        """Show a step while the block runs. An exception marks it as failed and propagates."""
         step = Step(title)
         started = time.monotonic()
         number = f"[{len(self.finished) + 1:>2}/{self._total}]"
         if not self.live:
             self.say(f"{number} {title} ...")
         done = threading.Event()
-        sign = threading.Thread(target=self._signs, args=(step, number, started, done), daemon=True)
-        sign.start()
+        progress = threading.Thread(target=self._show_progress, args=(step, number, started, done), daemon=True)
+        progress.start()
         failed = True
         listen(lambda text: setattr(step, "note", text))
         try:
@@ -86,7 +86,7 @@ class Display:
         finally:
             listen(None)
             done.set()
-            sign.join()
+            progress.join()
             seconds = time.monotonic() - started
             mark = self.paint("failed", "31;1") if failed else self.paint("ok", "32")
             start = "\r\x1b[2K" if self.live else ""
@@ -97,21 +97,21 @@ class Display:
             if not failed:
                 self.finished.append(Finished(title, seconds, step.result.splitlines()[0] if step.result else ""))
 
-    def _signs(self, step: Step, number: str, started: float, done: threading.Event) -> None:
-        turn = 0
-        while not done.wait(0.1 if self.live else QUIET if turn == 0 else EVERY):
+    def _show_progress(self, step: Step, number: str, started: float, done: threading.Event) -> None:
+        frame = 0
+        while not done.wait(0.1 if self.live else QUIET if frame == 0 else EVERY):
             seconds = time.monotonic() - started
             note = f": {step.note}" if step.note else ""
             if self.live:
-                line = f"{number} {SIGNS[turn % len(SIGNS)]} {step.title}{note}"[:100]
+                line = f"{number} {SPINNER[frame % len(SPINNER)]} {step.title}{note}"[:100]
                 self._stream.write(f"\r\x1b[2K{line} {self.paint(f'{seconds:.0f} s', '2')}")
                 self._stream.flush()
             else:
                 self.say(f"        {seconds:5.0f} s{note or ': at work'}")
-            turn += 1
+            frame += 1
 
     def summary(self) -> None:
-        """All steps with their times, and what came out of each."""
+        """Print all steps with their durations and results."""
         self.say()
         width = max(len(f.title) for f in self.finished)
         for finished in self.finished:

@@ -37,7 +37,7 @@ COPY = "orders-copy"
 
 @dataclass(slots=True)
 class Demo:
-    """What the steps hand on to each other."""
+    """The state shared by the steps."""
 
     folder: Path
     ground: cluster.Ground = field(init=False)
@@ -82,12 +82,12 @@ class Demo:
         step.result = f"{context}: {len(nodes)} nodes, Kubernetes {version}"
 
     def images(self, step: Step) -> None:
-        """The two images on every node."""
+        """Load both images onto every node."""
         self.image_names = self.ground.load_images()
         step.result = ", ".join(self.image_names.values())
 
     def operator(self, step: Step) -> None:
-        """The operator by its chart; what an earlier demo left in the namespace goes first."""
+        """Install the operator's chart, and clear the namespace of an earlier demo."""
         kubectl = self.kubectl
         say("waiting for the operator's Pods")
         install.Helm(kubectl.kubeconfig).install(install.values(self.image_names))
@@ -121,10 +121,10 @@ class Demo:
         )
 
     def _note_instances(self, step: Step) -> None:
-        # Looks only now and then: a sign of life must not cost the machine what it reports about.
+        # Poll only on some ticks, so that progress reports do not slow the machine down.
         if int(time.monotonic() * 2) % 4 == 0:
-            told = [f"{i['name']} {i.get('state', '')}" for i in self.orders.status().get("instanceStatuses", [])]
-            step.note = ", ".join(told)
+            states = [f"{i['name']} {i.get('state', '')}" for i in self.orders.status().get("instanceStatuses", [])]
+            step.note = ", ".join(states)
 
     def codepal(self, step: Step) -> None:
         """Create the sample application's schema and rows in a SQLite file."""
@@ -201,11 +201,11 @@ class Demo:
             found = self.kubectl.get(manifest["kind"], manifest["metadata"]["name"], NAMESPACE) or {}
             status = found.get("status", {})
             progress = status.get("progress", {})
-            told = (status.get("step"), progress.get("step"), progress.get("message"))
-            step.note = ", ".join(dict.fromkeys(str(word) for word in told if word))
+            details = (status.get("step"), progress.get("step"), progress.get("message"))
+            step.note = ", ".join(dict.fromkeys(str(word) for word in details if word))
 
     def kill(self, step: Step, load: Load) -> None:
-        """SIGKILL for the primary's postmaster, under the load; then every acknowledged write is looked for."""
+        """Kill the primary's postmaster under load, then verify every acknowledged write."""
         before = self.orders.primary
         fault = load.now()
         script = 'kill -9 "$(head -n 1 "$1")"'
@@ -225,11 +225,11 @@ class Demo:
         step.result = (
             f"longest time without an acknowledged write: {seen.gap.seconds:.2f} s;"
             f" acknowledged writes missing: {len(seen.lost)} of {seen.acknowledged:,}\n"
-            f"primary before {before}, after {self.orders.primary}; all three instances are whole again"
+            f"primary before {before}, after {self.orders.primary}; all three instances are ready again"
         )
 
     def restore(self, step: Step) -> None:
-        """That backup into a second cluster."""
+        """Restore the backup into a second cluster."""
         spec = {
             "source": {"backup": {"name": BACKUP}},
             "target": {"cluster": COPY, "overrides": {"instances": 1}},
@@ -237,13 +237,14 @@ class Demo:
         manifest = resource("Restore", COPY, spec)
         found = one_shot(self.kubectl, manifest, NAMESPACE, timeout=300, tick=lambda _: self._note(step, manifest))
         self.copy.wait_ready(timeout=120)
-        told = found["status"].get("verification", {})
+        verification = found["status"].get("verification", {})
         step.result = (
-            f"into {COPY}: {told.get('tables')} tables, {told.get('rows', 0):,} rows, amcheck {told.get('amcheck')}"
+            f"into {COPY}: {verification.get('tables')} tables,"
+            f" {verification.get('rows', 0):,} rows, amcheck {verification.get('amcheck')}"
         )
 
     def comparison(self, step: Step) -> None:
-        """Every table of the second cluster against the backup's manifest, counted and hashed anew by this program."""
+        """Count and hash every table of the second cluster, and compare it with the backup's manifest."""
         backup = self.kubectl.need("backup", BACKUP, NAMESPACE)
         key = self.kubectl.secret(f"{CLUSTER}-backup-key", NAMESPACE)["key"]
         with self.s3.client() as client, tunnels.to_primary(self.copy) as uri:

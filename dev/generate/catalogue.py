@@ -2,7 +2,7 @@
 
     python -m dev.catalogue [--version 18] [--check]
 
-They are asked of the server itself, with every library loaded that users may load.
+They are read from a running server, with every library loaded that users may load.
 """
 
 from __future__ import annotations
@@ -63,7 +63,7 @@ TIME_ZONES = """\\
 
 
 def text(major: str = VERSIONS[0]) -> str:
-    """The file's content, from a PostgreSQL that is started for it."""
+    """Start PostgreSQL, and render the catalogue from its settings."""
     output = rootfs.ensure(major).run(["bash", "-c", _SCRIPT.format(libraries=",".join(LOADED))])
     settings, zones = output.strip().split("\n--\n")
     version, *parameters = settings.splitlines()
@@ -84,13 +84,13 @@ def main() -> int:
     parser.add_argument("--check", action="store_true", help="compare only")
     parser.add_argument("--version", choices=VERSIONS, default=VERSIONS[0], help="the major version")
     options = parser.parse_args()
-    made = text(options.version)
+    content = text(options.version)
     target = FOLDER / f"catalogue_{options.version}.py"
-    if target.exists() and target.read_text() == made:
+    if target.exists() and target.read_text() == content:
         return 0
     if options.check:
-        print(f"{target.name} is not what PostgreSQL says: run python -m dev.catalogue", file=sys.stderr)
+        print(f"{target.name} is out of date: run python -m dev.catalogue", file=sys.stderr)
         return 1
-    target.write_text(made)
+    target.write_text(content)
     print(f"wrote {target}")
     return 0

@@ -1,8 +1,8 @@
-"""From a pydantic model to a CustomResourceDefinition that an API server accepts.
+"""Convert a pydantic model to a CustomResourceDefinition.
 
-What pydantic emits is JSON Schema with references; an API server wants a structural schema: everything in its place,
-one type everywhere, no unions. Whatever has no honest translation is refused with the path of the field, so that a
-model cannot promise what the API server does not hold.
+pydantic emits JSON Schema with references, but the API server needs a structural schema: fully inlined, with one type
+per field and no unions. A field without an exact translation is rejected with its path, so that a model cannot declare
+a constraint that the API server does not enforce.
 """
 
 from __future__ import annotations
@@ -89,7 +89,8 @@ def object_schema(model: type[Resource]) -> Schema:
         "properties": {
             "apiVersion": {"type": "string"},
             "kind": {"type": "string"},
-            # Bounded, because rules look at the name; both names are needed, or the API server puts its own here.
+            # The name is bounded because CEL rules use it. Without both fields, the API server substitutes its own
+            # schema.
             "metadata": {
                 "type": "object",
                 "properties": {
@@ -108,32 +109,32 @@ def object_schema(model: type[Resource]) -> Schema:
 def structural(raw: Mapping[str, Any], shared: Mapping[str, Any], path: str) -> Schema:
     """The structural form of `raw`. References are written out, `X | None` becomes an optional X."""
     schema = _resolved(dict(raw), shared, path)
-    made: Schema = {}
+    result: Schema = {}
     if described := _text(schema):
-        made["description"] = described
+        result["description"] = described
     for key, value in schema.items():
         if key in _KEPT or key.startswith(_SPECIAL):
-            made[key] = value
+            result[key] = value
         elif key == "const":
-            made["enum"] = [value]
+            result["enum"] = [value]
         elif key not in _DROPPED:
             raise Refused(f"{path}: {key!r} has no place in a structural schema: choose another type for this field")
     if schema.get("default") is not None and not path.startswith("status"):
         raise Refused(f"{path}: no defaults in a spec: compute it in api/cluster/defaults.py")
-    _check_type(made, path)
-    if made.get("type") == "object":
-        _fill_object(made, schema, shared, path)
-    if made.get("type") == "array":
+    _check_type(result, path)
+    if result.get("type") == "object":
+        _fill_object(result, schema, shared, path)
+    if result.get("type") == "array":
         if "items" not in schema:
             raise Refused(f"{path}: a list without one type for its items has no place in a structural schema")
-        made["items"] = structural(schema["items"], shared, f"{path}[]")
-        if f"{_SPECIAL}list-type" not in made:
+        result["items"] = structural(schema["items"], shared, f"{path}[]")
+        if f"{_SPECIAL}list-type" not in result:
             raise Refused(f"{path}: say how the list merges: list_map(…), LIST_SET or LIST_ATOMIC")
-    return made
+    return result
 
 
 def _resolved(schema: Schema, shared: Mapping[str, Any], path: str) -> Schema:
-    """Follows `$ref` and takes the one real member of an optional; what stands beside them wins."""
+    """Inline `$ref` and unwrap optionals. Sibling keywords override those of the target."""
     while True:
         if ref := schema.pop("$ref", None):
             schema = {**shared[ref.rsplit("/", 1)[-1]], **schema}
@@ -146,31 +147,31 @@ def _resolved(schema: Schema, shared: Mapping[str, Any], path: str) -> Schema:
             return schema
 
 
-def _check_type(made: Schema, path: str) -> None:
-    if made.get(f"{_SPECIAL}preserve-unknown-fields") and "type" not in made:
+def _check_type(result: Schema, path: str) -> None:
+    if result.get(f"{_SPECIAL}preserve-unknown-fields") and "type" not in result:
         return
-    if made.get(f"{_SPECIAL}int-or-string"):
-        if "type" in made:
+    if result.get(f"{_SPECIAL}int-or-string"):
+        if "type" in result:
             raise Refused(f"{path}: int-or-string stands without a type")
         return
-    if made.get("type") not in _TYPES:
-        raise Refused(f"{path}: {made.get('type', 'no type')} has no place in a structural schema")
-    if "format" in made and made["format"] not in _FORMATS:
-        raise Refused(f"{path}: format {made['format']} means something else to the API server: use a pattern")
+    if result.get("type") not in _TYPES:
+        raise Refused(f"{path}: {result.get('type', 'no type')} has no place in a structural schema")
+    if "format" in result and result["format"] not in _FORMATS:
+        raise Refused(f"{path}: format {result['format']} means something else to the API server: use a pattern")
 
 
-def _fill_object(made: Schema, schema: Schema, shared: Mapping[str, Any], path: str) -> None:
+def _fill_object(result: Schema, schema: Schema, shared: Mapping[str, Any], path: str) -> None:
     if "properties" in schema:
-        made["properties"] = {
+        result["properties"] = {
             name: structural(part, shared, f"{path}.{name}") for name, part in schema["properties"].items()
         }
         if path == "status":
-            made["properties"]["observedGeneration"]["default"] = -1
+            result["properties"]["observedGeneration"]["default"] = -1
     elif isinstance(schema.get("additionalProperties"), dict):
-        made["additionalProperties"] = structural(schema["additionalProperties"], shared, f"{path}.*")
-        if "maxProperties" not in made:
+        result["additionalProperties"] = structural(schema["additionalProperties"], shared, f"{path}.*")
+        if "maxProperties" not in result:
             raise Refused(f"{path}: a map needs a bound (max_length)")
-    elif not made.get(f"{_SPECIAL}preserve-unknown-fields"):
+    elif not result.get(f"{_SPECIAL}preserve-unknown-fields"):
         raise Refused(f"{path}: an object of unknown shape has no place in a structural schema")
 
 
@@ -180,7 +181,7 @@ def _text(schema: Mapping[str, Any]) -> str:
 
 def _column(about: Kind, index: int) -> Schema:
     column = about.columns[index]
-    made: Schema = {"name": column.name, "type": column.type, "jsonPath": column.path}
+    result: Schema = {"name": column.name, "type": column.type, "jsonPath": column.path}
     if column.priority:
-        made["priority"] = column.priority
-    return made
+        result["priority"] = column.priority
+    return result

@@ -1,7 +1,7 @@
 """Writes what is generated from the models: `python -m dev.generate.files [--check]`.
 
 `crds/` for kubectl and kustomize, the Helm chart's copies behind `crds.enabled`, and the reference pages. `--check`
-writes nothing and fails when a file is not what the models say.
+writes nothing and fails when a file is out of date.
 """
 
 from __future__ import annotations
@@ -48,7 +48,7 @@ _HEADER = "# Generated from operator/matriarch/api/{source}.py by `make generate
 
 
 class _Dumper(yaml.SafeDumper):
-    """Indents lists like the rest of Kubernetes' world and never makes anchors."""
+    """Indents lists and never emits anchors."""
 
     def increase_indent(self, flow: bool = False, indentless: bool = False) -> None:
         del indentless
@@ -61,26 +61,26 @@ class _Dumper(yaml.SafeDumper):
 
 def files(root: Path = ROOT) -> dict[str, str]:
     """Every generated file: path from the project's top → content. Reads the health script below `root`."""
-    made: dict[str, str] = {}
+    generated: dict[str, str] = {}
     for model in KINDS:
         crd = definition(model)
         text = yaml.dump(crd, Dumper=_Dumper, sort_keys=False, width=120, allow_unicode=True)
         header = _HEADER.format(source=model.__module__.removeprefix("matriarch.api.").replace(".", "/"))
         name = f"{GROUP}_{model.about.plural}.yaml"
-        made[f"crds/{name}"] = header + text
-        made[f"helm/matriarch/templates/crds/{name}"] = header + for_helm(text)
-    made["crds/Kustomization"] = _kustomization()
-    made["manifests/argocd/argocd-cm.yaml"] = _argocd((root / HEALTH).read_text(encoding="utf-8"))
-    made |= grafana.files()
-    made["docs/reference/api.md"] = page(KINDS)
-    made["docs/reference/cli.md"] = cli_reference.page()
+        generated[f"crds/{name}"] = header + text
+        generated[f"helm/matriarch/templates/crds/{name}"] = header + for_helm(text)
+    generated["crds/Kustomization"] = _kustomization()
+    generated["manifests/argocd/argocd-cm.yaml"] = _argocd((root / HEALTH).read_text(encoding="utf-8"))
+    generated |= grafana.files()
+    generated["docs/reference/api.md"] = page(KINDS)
+    generated["docs/reference/cli.md"] = cli_reference.page()
     # The command puts it into recovery bundles, also where there are no docs.
-    made["operator/matriarch/cli/commands/backups/decryptor.txt"] = (root / DECRYPTOR).read_text(encoding="utf-8")
-    return made
+    generated["operator/matriarch/cli/commands/backups/decryptor.txt"] = (root / DECRYPTOR).read_text(encoding="utf-8")
+    return generated
 
 
 def _kustomization() -> str:
-    """Without an ending, so that `kubectl apply -f crds/` does not take it for an object."""
+    """Render the Kustomization. Its file has no extension, so that `kubectl apply -f crds/` skips it."""
     head = "# Generated from operator/matriarch/api/ by `make generate`. Change it there.\n"
     body = {
         "apiVersion": "kustomize.config.k8s.io/v1beta1",
@@ -91,7 +91,7 @@ def _kustomization() -> str:
 
 
 def _argocd(script: str) -> str:
-    """A patch of Argo CD's ConfigMap: its keys know no wildcards, so every kind gets a copy of the script."""
+    """Render a patch for Argo CD's ConfigMap. Its keys allow no wildcards, so each kind gets the script."""
     lines = [
         f"# Generated from {HEALTH} by `make generate`. Change it there.",
         "#   kubectl patch configmap argocd-cm -n argocd --patch-file manifests/argocd/argocd-cm.yaml",
@@ -106,7 +106,7 @@ def _argocd(script: str) -> str:
 def for_helm(text: str) -> str:
     """The chart's form: behind `crds.enabled`, kept on uninstall unless `crds.keep` is off.
 
-    Text in braces is Helm's language, so none may come from a description or a rule.
+    Helm would evaluate double braces, so descriptions and rules must not contain them.
     """
     if "{{" in text:
         raise ValueError("a description or rule holds {{, which Helm would read as its own")

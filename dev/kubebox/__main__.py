@@ -70,12 +70,12 @@ def _kubectl(args: argparse.Namespace) -> None:
 
 FAULTS: dict[str, tuple[str, Callable[[argparse.Namespace], None]]] = {
     "kill-node": (
-        "switch a node off: silent, nothing survives",
+        "simulate a node's power loss",
         lambda a: faults.kill_node(names.find(a.name), a.node),
     ),
     "start-node": ("switch it on again", lambda a: faults.start_node(names.find(a.name), a.node)),
-    "cut": ("cut a node's cable", lambda a: faults.cut_link(names.find(a.name), a.node, Direction(a.direction))),
-    "heal": ("make it whole again", lambda a: faults.heal_link(names.find(a.name), a.node)),
+    "cut": ("cut a node's network link", lambda a: faults.cut_link(names.find(a.name), a.node, Direction(a.direction))),
+    "heal": ("restore a node's network link", lambda a: faults.heal_link(names.find(a.name), a.node)),
     "stop-apiserver": ("kill the API server", lambda a: faults.stop_api_server(names.find(a.name), freeze=a.freeze)),
     "start-apiserver": ("start it again, or thaw it", lambda a: faults.start_api_server(names.find(a.name))),
 }
@@ -96,9 +96,9 @@ def _parser() -> argparse.ArgumentParser:
 
     up = verb("up", "make a cluster, or use the one that is up; prints the kubeconfig's path", _up)
     up.add_argument("--nodes", type=int, default=3, help=f"1 to {names.NODES} (default: 3)")
-    up.add_argument("--replace", action="store_true", help="a new cluster even when a good one is up")
-    verb("down", "take a cluster and all that belongs to it away", _down)
-    verb("status", "what is up, as JSON", _status)
+    up.add_argument("--replace", action="store_true", help="recreate the cluster even if it is healthy")
+    verb("down", "delete a cluster and all its data", _down)
+    verb("status", "print the cluster's status as JSON", _status)
     verb("list", "every cluster of this machine with its kubeconfig", _list)
     load = verb("load", "put the images of the present sources, or image archives, on every node", _load)
     load.add_argument("archive", nargs="*", type=Path, help="default: the project's images, built when they changed")

@@ -14,7 +14,7 @@ Object = dict[str, Any]
 
 
 class ApiError(DevError):
-    """The API server answered, and said no."""
+    """The API server returned an error status."""
 
     def __init__(self, status: int, message: str) -> None:
         super().__init__(message)
@@ -32,7 +32,7 @@ class Api:
         self._connection: http.client.HTTPSConnection | None = None
 
     def call(self, method: str, path: str, body: object = None, kind: str = "application/json") -> Any:
-        """The decoded answer. Raises ApiError for a refusal and OSError when nobody answers."""
+        """Return the decoded response. Raises ApiError for an error status and OSError for a failed connection."""
         if self._connection is None:
             self._connection = http.client.HTTPSConnection(
                 self._host, 6443, timeout=self._timeout, context=self._context
@@ -40,30 +40,30 @@ class Api:
         payload = None if body is None else json.dumps(body)
         try:
             self._connection.request(method, path, payload, {"Content-Type": kind, "Accept": "application/json"})
-            answer = self._connection.getresponse()
-            content = answer.read()
+            response = self._connection.getresponse()
+            content = response.read()
         except (OSError, http.client.HTTPException) as e:
             self.close()
             raise OSError(f"{method} {path}: {e}") from e
-        if answer.status >= 400:
+        if response.status >= 400:
             try:
                 message = json.loads(content)["message"]
             except (ValueError, KeyError, TypeError):
                 message = content.decode(errors="replace")[:500]
-            raise ApiError(answer.status, f"{method} {path}: {answer.status} {message}")
+            raise ApiError(response.status, f"{method} {path}: {response.status} {message}")
         try:
             return json.loads(content)
         except ValueError:
             return content.decode(errors="replace")
 
     def close(self) -> None:
-        """Forget the connection; the next call makes a new one."""
+        """Close the connection. The next call reconnects."""
         if self._connection is not None:
             self._connection.close()
             self._connection = None
 
     def ready(self) -> bool:
-        """Whether the API server answers and calls itself ready."""
+        """Return whether /readyz succeeds."""
         try:
             self.call("GET", "/readyz")
         except (OSError, DevError):
@@ -75,6 +75,6 @@ class Api:
         return self.call("PATCH", f"{path}?fieldManager=kubebox&force=true", body, kind="application/apply-patch+yaml")
 
     def items(self, path: str) -> list[Object]:
-        """The items of a list, as the API server has them in memory."""
+        """List objects from the API server's watch cache."""
         found: list[Object] = self.call("GET", f"{path}?resourceVersion=0")["items"]
         return found

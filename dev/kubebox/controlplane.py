@@ -24,7 +24,7 @@ SCHEDULER = "kube-scheduler"
 def etcd_command(
     binary: Path, data: Path, address: str, client_port: int = 2379, peer_port: int = 2380
 ) -> list[object]:
-    """etcd that forgets with the machine: nothing of a throw-away cluster's state is worth a disk flush."""
+    """Return the command for etcd without fsync, which a disposable cluster does not need."""
     client = f"http://{address}:{client_port}"
     peer = f"http://{address}:{peer_port}"
     return [
@@ -37,7 +37,7 @@ def etcd_command(
 def api_server_command(
     binary: Path, folder: Path, *, etcd: str, address: str, port: int, services: str, more: Sequence[str] = ()
 ) -> list[object]:
-    """An API server with RBAC and every default admission plugin; `folder` is the certificates'."""
+    """An API server with RBAC and every default admission plugin; `folder` holds the certificates."""
     return [
         *(binary, "kube-apiserver", f"--etcd-servers={etcd}"),
         *(f"--bind-address={address}", f"--advertise-address={address}", f"--secure-port={port}"),
@@ -51,7 +51,7 @@ def api_server_command(
 
 
 def certificates(cluster: Cluster) -> pki.Authority:
-    """The cluster's authority and every certificate of the control plane."""
+    """Create the cluster's CA and all control plane certificates."""
     authority = pki.Authority.create(cluster.pki, f"matriarch-{cluster.name}")
     pki.service_account_keys(cluster.pki)
     inside = [f"kubernetes{s}" for s in ("", ".default", ".default.svc", f".default.svc.{DOMAIN}")]
@@ -133,7 +133,7 @@ def start(cluster: Cluster, processes: Processes, binary: Path) -> None:
 
 
 def reachable(cluster: Cluster) -> bool:
-    """Whether the API server of a cluster that may be gone answers."""
+    """Return whether the cluster still exists and its API server is ready."""
     if not (cluster.pki / "admin.crt").exists() or not succeeds("ip", "link", "show", cluster.bridge):
         return False
     api = Api(cluster, timeout=3.0)

@@ -1,4 +1,4 @@
-"""The cluster's DNS server: CoreDNS on this machine, so that no node's loss takes it away.
+"""The cluster's DNS server. CoreDNS runs on the host, so that it survives the loss of any node.
 
 A Service without a selector and its EndpointSlice give it the cluster's DNS address.
 """
@@ -66,7 +66,7 @@ def _objects(cluster: Cluster) -> list[tuple[str, Object]]:
 
 
 def start(cluster: Cluster, processes: Processes, binary: Path, api: Api) -> None:
-    """Give the server its Service and rights, then start it."""
+    """Create the Service and RBAC objects, and start CoreDNS."""
     for path, body in _objects(cluster):
         api.apply(path, body)
     corefile = cluster.folder / "Corefile"

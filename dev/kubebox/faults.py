@@ -1,7 +1,7 @@
-"""Faults of a local cluster, for tests and for people who want to see what happens. Each can be repeated without harm.
+"""Idempotent fault injection for a local cluster, for tests and manual experiments.
 
-A killed node is off: its cable is cut first, so that nobody gets a farewell from its kernel, then everything on it is
-killed. A cut cable leaves the node running and alone.
+Killing a node simulates a power loss. Its link is cut first, so that peers get no FIN or RST, and then all its
+processes are killed. Cutting the link alone leaves the node running but isolated.
 """
 
 from __future__ import annotations
@@ -19,36 +19,36 @@ from dev.toolchain import programs
 
 
 def kill_node(cluster: Cluster, name: str) -> None:
-    """Switch a node off at once: silence, and no process left. Its disk stays."""
-    one = cluster.node(name)
-    if one.netns_path.exists():
-        network.cut(one)
-        node.kill_all(one)
+    """Cut a node's link and kill all its processes. Its disk is kept."""
+    target = cluster.node(name)
+    if target.netns_path.exists():
+        network.cut(target)
+        node.kill_all(target)
 
 
 def start_node(cluster: Cluster, name: str) -> None:
-    """Switch a node on again after `kill_node`; the cable is whole again. A node that runs is left as it is."""
-    one = cluster.node(name)
+    """Restart a node after `kill_node`, and restore its link. Does nothing if the node is running."""
+    target = cluster.node(name)
     processes = Processes(cluster.folder)
-    if processes.pid(f"{one.name}-kubelet") is None:
-        node.kill_all(one)
-        node.forget(one)
-    network.heal(one)
-    node.start(one, processes, programs.ensure("kubebox"))
+    if processes.pid(f"{target.name}-kubelet") is None:
+        node.kill_all(target)
+        node.forget(target)
+    network.heal(target)
+    node.start(target, processes, programs.ensure("kubebox"))
 
 
 def cut_link(cluster: Cluster, name: str, direction: Direction = Direction.BOTH) -> None:
-    """Drop all that the node sends (out), all that is sent to it (in), or both, without a word to anybody."""
+    """Silently drop the node's outgoing packets, incoming packets, or both."""
     network.cut(cluster.node(name), direction)
 
 
 def refuse_link(cluster: Cluster, name: str) -> None:
-    """Reset and refuse all that goes to or from the node's pods, as a firewall does."""
+    """Reset or refuse all connections to and from the node's Pods, as a firewall would."""
     network.refuse(cluster.node(name))
 
 
 def heal_link(cluster: Cluster, name: str) -> None:
-    """Let everything through again."""
+    """Restore the node's connectivity."""
     network.heal(cluster.node(name))
 
 
@@ -65,7 +65,7 @@ def stop_api_server(cluster: Cluster, *, freeze: bool = False) -> None:
 
 
 def start_api_server(cluster: Cluster, timeout: float = 120.0) -> None:
-    """Start the API server again, and etcd below it, or thaw them, and wait until it is ready."""
+    """Restart or thaw etcd and the API server, and wait until the API server is ready."""
     processes = Processes(cluster.folder)
     for name in (controlplane.ETCD, controlplane.API_SERVER):
         pid = processes.pid(name)

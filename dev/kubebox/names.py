@@ -1,7 +1,7 @@
 """Every name, address and folder of a local cluster, computed from its name and its index.
 
-The index is the only thing that is handed out: the lowest free one, under a lock, kept as long as the cluster exists.
-All else follows from it, so two clusters can never meet. The plan of addresses, with the default network 10.88:
+Only the index is allocated: a cluster gets the lowest free one, under a lock, for its lifetime. Everything else derives
+from it, so clusters never collide. These are the addresses with the default network 10.88:
 
 | range | what |
 |---|---|
@@ -61,7 +61,7 @@ class Node:
 
     @property
     def link(self) -> str:
-        """The machine's end of the node's cable."""
+        """The host's end of the node's veth pair."""
         return f"{self.cluster.bridge}n{self.number}"
 
     @property
@@ -83,7 +83,7 @@ class Node:
 
     @property
     def run(self) -> Path:
-        """What a machine would lose when it is switched off."""
+        """The directory for runtime state, which a power loss discards."""
         return self.cluster.run / self.name
 
     @property
@@ -97,7 +97,7 @@ class Node:
 
 @dataclass(frozen=True, slots=True)
 class Cluster:
-    """A cluster's names and addresses; says nothing about whether it is up."""
+    """The names and addresses of a cluster, which may or may not be running."""
 
     name: str
     index: int
@@ -116,7 +116,7 @@ class Cluster:
 
     @property
     def gateway(self) -> str:
-        """Where this machine sends what goes to Services."""
+        """The host's next hop for Service addresses."""
         return self.host(2)
 
     @property
@@ -196,14 +196,14 @@ class Cluster:
 
 
 def checked(name: str) -> str:
-    """The name, when it can be one of a cluster."""
+    """Return the name if it is a valid cluster name, or raise DevError."""
     if not re.fullmatch(r"[a-z][a-z0-9-]{0,19}", name):
         raise DevError(f"`{name}` cannot be a cluster's name: 1 to 20 of a-z, 0-9 and -, beginning with a letter")
     return name
 
 
 def lowest_free(taken: Mapping[str, int], name: str) -> int:
-    """The index of `name`: the one it has, or the lowest that nobody has."""
+    """Return the index that `name` already has, or else the lowest free one."""
     if name in taken:
         return taken[name]
     for index in range(CLUSTERS):
@@ -225,13 +225,13 @@ def _read() -> dict[str, dict[str, object]]:
 
 
 def _write(clusters: Mapping[str, Mapping[str, object]]) -> None:
-    half = _register().with_suffix(".half")
-    half.write_text(json.dumps(clusters, indent=1))
-    half.rename(_register())
+    staging = _register().with_suffix(".half")
+    staging.write_text(json.dumps(clusters, indent=1))
+    staging.rename(_register())
 
 
 def registered() -> dict[str, Cluster]:
-    """The machine's clusters by name, whether they are up, going up, or left behind."""
+    """Return all registered clusters by name, including starting and abandoned ones."""
     found = {}
     for name, entry in _read().items():
         base = entry["base"]
@@ -247,7 +247,7 @@ def registered() -> dict[str, Cluster]:
 
 
 def allocate(name: str, size: int) -> Cluster:
-    """Names and addresses for a cluster that is to be made."""
+    """Reserve an index, and thus names and addresses, for a new cluster."""
     checked(name)
     if not 1 <= size <= NODES:
         raise DevError(f"a local cluster has 1 to {NODES} nodes, not {size}")
@@ -261,7 +261,7 @@ def allocate(name: str, size: int) -> Cluster:
 
 
 def release(name: str) -> None:
-    """Give a cluster's index back, after nothing of it is left."""
+    """Release a cluster's index after the cluster has been deleted."""
     with lock(RUN / "lock", timeout=60):
         entries = _read()
         if entries.pop(name, None) is not None:

@@ -1,4 +1,4 @@
-"""Puts image archives into nodes: only where a tag is missing, only the layers that a node lacks, all nodes at once.
+"""Import image archives into all nodes in parallel, skipping the tags and layers that a node already has.
 
 An archive as `docker save` and buildah write it holds every layer. A node that has an older tag already has most of
 them, and reading and hashing them again is what an import costs. So what is sent is an OCI archive that has the
@@ -34,7 +34,7 @@ _GZIP_AND_ZSTD = (b"\x1f\x8b", b"\x28\xb5\x2f\xfd")
 
 @dataclass(frozen=True, slots=True)
 class Packed:
-    """One image of an archive: where its parts are in the file, and what their content is called."""
+    """One image in an archive, with the location and digest of each layer."""
 
     archive: Path
     name: str
@@ -126,7 +126,7 @@ def _ctr(socket: Path) -> list[str]:
 
 
 def answers(socket: Path) -> bool:
-    """Whether a containerd listens there and answers."""
+    """Return whether containerd responds on this socket."""
     return succeeds(*_ctr(socket), "version")
 
 
@@ -136,7 +136,7 @@ def present(socket: Path) -> set[str]:
 
 
 def load(cluster: Cluster, archives: Sequence[Path]) -> int:
-    """Import archives into every node that runs and lacks one of their images; how many imports there were."""
+    """Import the missing images into every running node, and return the number of imports."""
     images = [image for archive in archives for image in unpack(archive)]
     running = [node.containerd for node in cluster.nodes if node.containerd.exists()]
     with ThreadPoolExecutor() as pool:
@@ -144,11 +144,11 @@ def load(cluster: Cluster, archives: Sequence[Path]) -> int:
 
 
 def load_into(socket: Path, images: Sequence[Packed]) -> int:
-    """Import the images that a containerd lacks; how many there were."""
-    there = present(socket)
-    missing = [i for i in images if i.name not in there]
+    """Import the images that a containerd lacks, and return their number."""
+    existing = present(socket)
+    missing = [i for i in images if i.name not in existing]
     for image in missing:
-        # A layer's content may be kept for an image that is just being removed: then a second, whole import is due.
+        # A listed layer may belong to an image that is being removed. If so, retry with all layers.
         layers = set(run(*_ctr(socket), "content", "list", "--quiet").split())
         try:
             _import(socket, image, layers)
@@ -163,14 +163,14 @@ def _import(socket: Path, image: Packed, present_layers: set[str]) -> None:
         assert child.stdin is not None
         try:
             image.write(child.stdin, present_layers)
-            said = child.communicate(timeout=600)[0].decode(errors="replace")
+            output = child.communicate(timeout=600)[0].decode(errors="replace")
         except BrokenPipeError:
-            said = child.communicate(timeout=60)[0].decode(errors="replace")
+            output = child.communicate(timeout=60)[0].decode(errors="replace")
         except BaseException:
             child.kill()
             raise
     if child.returncode:
-        raise DevError(f"importing {image.name} by {socket} failed: {said.strip()[-500:]}")
+        raise DevError(f"importing {image.name} by {socket} failed: {output.strip()[-500:]}")
 
 
 def pause_archive(binary: Path) -> Path:
@@ -200,9 +200,9 @@ def binary_archive(binary: Path, name: str, entrypoint: str) -> Path:
         "layer.tar": layer,
     }
     path.parent.mkdir(parents=True, exist_ok=True)
-    half = path.with_suffix(f".{os.getpid()}.half")
-    half.write_bytes(_tar(files))
-    half.rename(path)
+    staging = path.with_suffix(f".{os.getpid()}.half")
+    staging.write_bytes(_tar(files))
+    staging.rename(path)
     return path
 
 

@@ -39,7 +39,7 @@ class Authority:
 
     @classmethod
     def create(cls, folder: Path, name: str) -> Authority:
-        """A new authority; its own certificate is `ca`."""
+        """Create a CA, and write it to ca.crt and ca.key."""
         folder.mkdir(parents=True, exist_ok=True)
         folder.chmod(0o700)
         key = ec.generate_private_key(ec.SECP256R1())

@@ -1,7 +1,7 @@
-"""The long-running programs of a local cluster: started detached, remembered in files, ended for certain.
+"""Start, track and stop the detached, long-running programs of a local cluster.
 
-A file per program holds its command line, its pid and the moment it started, so that a later command can tell a program
-from another process that got the same number, and can start the same program again.
+One file per program records its command line, PID and start time. Later commands use it to detect PID reuse and to
+restart the program.
 """
 
 from __future__ import annotations
@@ -20,9 +20,9 @@ from dev.host import DevError, need_linux
 
 
 def started_at(pid: int) -> int | None:
-    """When a process started, in clock ticks since boot; None when it is gone or only waits to be reaped.
+    """Return a process's start time in clock ticks since boot, or None if it has exited or is a zombie.
 
-    The first thread of a process that is killed can be seen as dead while others still end: until then it listens.
+    A killed process's main thread can be dead while other threads are still exiting and keep its sockets open.
     """
     try:
         fields = Path(f"/proc/{pid}/stat").read_text().rsplit(")", 1)[1].split()
@@ -47,9 +47,9 @@ class Processes:
     def start(
         self, name: str, argv: Sequence[object], *, netns: Path | None = None, env: Mapping[str, str] | None = None
     ) -> None:
-        """Start a program, unless it runs. `netns` is the network namespace it lives in, `env` comes on top of ours.
+        """Start a program unless it is running. `netns` is its network namespace, and `env` extends ours.
 
-        Secrets belong into `env`: everybody on the machine can read a command line.
+        Pass secrets in `env`, because every local user can read a command line.
         """
         need_linux(f"running {name}")  # processes are identified through /proc
         if self.pid(name) is not None:
@@ -69,11 +69,11 @@ class Processes:
                 env={**os.environ, **(env or {})},
             )
         entry = {"argv": words, "env": dict(env or {}), "pid": child.pid, "started": started_at(child.pid)}
-        half = self._file(name).with_suffix(".half")
-        half.touch(mode=0o600)
-        half.write_text(json.dumps(entry))
-        half.rename(self._file(name))
-        # It is not ours to wait for: it outlives this process. (Without this, Python warns about it at exit.)
+        staging = self._file(name).with_suffix(".half")
+        staging.touch(mode=0o600)
+        staging.write_text(json.dumps(entry))
+        staging.rename(self._file(name))
+        # The child outlives this process. Setting a return code suppresses Python's warning about that.
         child.returncode = 0
 
     def restart(self, name: str) -> None:
@@ -96,7 +96,7 @@ class Processes:
         return found if isinstance(found, dict) else None
 
     def names(self) -> list[str]:
-        """Every program that was started and not forgotten."""
+        """Return the names of all recorded programs, running or not."""
         return sorted(p.stem for p in (self.folder / "processes").glob("*.json"))
 
     def pid(self, name: str) -> int | None:
@@ -119,36 +119,36 @@ class Processes:
                 raise DevError(f"{name} (process {pid}) does not end, not even by SIGKILL")
 
     def tail(self, name: str, lines: int = 5) -> str:
-        """The last words of a program."""
+        """Return the last lines of a program's log."""
         try:
             return "\n".join(self.log(name).read_text(errors="replace").splitlines()[-lines:])
         except FileNotFoundError:
-            return "(it said nothing)"
+            return "(no output)"
 
     def wait(self, name: str, ready: Callable[[], bool], timeout: float, what: str) -> None:
-        """Wait until `ready`; a program that ends before is an error with its last words."""
+        """Wait until `ready` returns True. Raises DevError with the log's tail on exit or timeout."""
         deadline = time.monotonic() + timeout
         while not ready() or self.pid(name) is None:  # another program may have answered in its place
             if self.pid(name) is None:
                 raise DevError(
-                    f"{name} has ended while {what} was waited for; {self.log(name)} ends so:\n{self.tail(name)}"
+                    f"{name} has ended while {what} was waited for; {self.log(name)} ends with:\n{self.tail(name)}"
                 )
             if time.monotonic() > deadline:
                 raise DevError(
-                    f"{what} did not come within {timeout:.0f} s; {self.log(name)} ends so:\n{self.tail(name)}"
+                    f"{what} did not come within {timeout:.0f} s; {self.log(name)} ends with:\n{self.tail(name)}"
                 )
             time.sleep(0.1)
 
 
 def kill(pids: Iterable[int], number: signal.Signals) -> None:
-    """Send a signal to each; those that are gone don't matter."""
+    """Send a signal to each process that still exists."""
     for pid in pids:
         with contextlib.suppress(ProcessLookupError):
             os.kill(pid, number)
 
 
 def gone(pids: Sequence[int], timeout: float) -> bool:
-    """Wait until none of these runs any more; whether that came about."""
+    """Wait for these processes to exit, and return whether they did in time."""
     deadline = time.monotonic() + timeout
     while any(started_at(pid) is not None for pid in pids):
         _reap(pids)

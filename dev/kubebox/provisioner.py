@@ -1,7 +1,7 @@
-"""Makes, grows and deletes the volumes that claims of the class `local` ask for: a small CSI driver's work without CSI.
+"""Create, expand and delete volumes for claims of the class `local`, in place of a CSI driver.
 
-A round looks at all claims and volumes and does what is missing, so it can be killed between any two steps. It runs as
-a process of its own (`python -m dev.kubebox.provisioner NAME`), several times a second.
+It runs as a separate process (`python -m dev.kubebox.provisioner NAME`) and reconciles all claims and volumes several
+times a second, so it can safely be killed between any two steps.
 """
 
 from __future__ import annotations
@@ -43,7 +43,7 @@ def directory_class() -> Object:
 
 @dataclass(frozen=True, slots=True)
 class Work:
-    """What a round has to do; each list holds what it is done for."""
+    """The actions that one reconcile round must take."""
 
     make: list[Object]  # claims
     grow: list[tuple[Object, Object]]  # claims with their volumes
@@ -51,7 +51,7 @@ class Work:
 
 
 def work(claims: list[Object], volumes: list[Object]) -> Work:
-    """What is missing, from claims and volumes alone."""
+    """Decide which volumes to create, expand and delete. Pure."""
     by_name = {v["metadata"]["name"]: v for v in volumes}
     found = Work([], [], [])
     for claim in claims:
@@ -63,7 +63,7 @@ def work(claims: list[Object], volumes: list[Object]) -> Work:
         if volume is None:
             if not spec.get("volumeName") and selected_node(claim):
                 found.make.append(claim)
-        elif claim.get("status", {}).get("phase") == "Bound" and _wanted(claim) > bytes_of(
+        elif claim.get("status", {}).get("phase") == "Bound" and _requested_bytes(claim) > bytes_of(
             min(volume["spec"]["capacity"]["storage"], claim["status"]["capacity"]["storage"], key=bytes_of)
         ):
             found.grow.append((claim, volume))
@@ -89,7 +89,7 @@ def selected_node(claim: Object) -> str:
     return annotations.get("volume.kubernetes.io/selected-node", "")
 
 
-def _wanted(claim: Object) -> int:
+def _requested_bytes(claim: Object) -> int:
     return bytes_of(claim["spec"]["resources"]["requests"]["storage"])
 
 
@@ -128,8 +128,8 @@ def _volume(cluster: Cluster, node: str, name: str) -> Volume:
 
 
 def make(cluster: Cluster, api: Api, claim: Object) -> None:
-    """A file system and its volume object for a claim."""
-    size = size_for(_wanted(claim))
+    """Create a file system and its PersistentVolume for a claim."""
+    size = size_for(_requested_bytes(claim))
     volume = _volume(cluster, cluster.node(selected_node(claim)).name, volume_name(claim))
     if claim["spec"]["storageClassName"] == DIRECTORY_CLASS:
         volume.mount.mkdir(parents=True, exist_ok=True)
@@ -139,11 +139,11 @@ def make(cluster: Cluster, api: Api, claim: Object) -> None:
 
 
 def grow(api: Api, claim: Object, volume: Object) -> None:
-    """The file system first, then the claim's status, then the volume object.
+    """Expand the file system, then update the claim's status, and then the PersistentVolume.
 
-    In this order the kubelet, which compares the two, never thinks that it has to grow something itself.
+    The kubelet compares the two objects. This order keeps it from attempting a resize of its own.
     """
-    size = size_for(_wanted(claim))
+    size = size_for(_requested_bytes(claim))
     Volume(Path(volume["spec"]["local"]["path"]).parent).grow(size)
     meta = claim["metadata"]
     path = f"/api/v1/namespaces/{meta['namespace']}/persistentvolumeclaims/{meta['name']}"
@@ -164,13 +164,13 @@ def grow(api: Api, claim: Object, volume: Object) -> None:
 
 
 def remove(api: Api, volume: Object) -> None:
-    """The file system of a released volume, then its object."""
+    """Delete a released volume's file system, and then its PersistentVolume."""
     Volume(Path(volume["spec"]["local"]["path"]).parent).remove()
     api.call("DELETE", f"/api/v1/persistentvolumes/{volume['metadata']['name']}")
 
 
 def one_round(cluster: Cluster, api: Api) -> None:
-    """Do what is missing; one failure does not keep the others from being tried."""
+    """Reconcile once. A failed action does not prevent the others."""
     todo = work(api.items("/api/v1/persistentvolumeclaims"), api.items("/api/v1/persistentvolumes"))
     steps = [
         *(partial(make, cluster, api, claim) for claim in todo.make),
@@ -181,7 +181,7 @@ def one_round(cluster: Cluster, api: Api) -> None:
         try:
             step()
         except ApiError as e:
-            if e.status not in {404, 409}:  # the list came from a cache: gone, or done before
+            if e.status not in {404, 409}:  # the cached list may be stale
                 print(e, flush=True)
         except DevError as e:
             print(e, flush=True)

@@ -1,4 +1,4 @@
-"""Images that a new node finds unpacked: a containerd folder made once, whose files new nodes share by hard links.
+"""Seed new nodes with unpacked images, by hard-linking a containerd directory that is built once.
 
 Unpacking the images costs seconds of work for every node of every new cluster. Layers never change once they are
 unpacked (containers write above them), so all nodes can share them; only containerd's two small databases are copied.
@@ -36,7 +36,7 @@ disabled_plugins = ["io.containerd.grpc.v1.cri", "io.containerd.internal.v1.opt"
 
 
 def ensure(key: str, archives: Iterable[Path]) -> None:
-    """Make the seed `key` of these images, unless it is there. Old seeds go; what nodes share stays with them."""
+    """Build the seed `key` from these images if it is missing, and prune old seeds. Nodes keep their hard links."""
     path = FOLDER / key
     if path.exists():
         return
@@ -44,11 +44,11 @@ def ensure(key: str, archives: Iterable[Path]) -> None:
         if path.exists():
             return
         say("unpacking the images once for all new nodes")
-        half = FOLDER / f".{key}"
-        shutil.rmtree(half, ignore_errors=True)
-        half.mkdir(parents=True)
-        _fill(half, archives)
-        half.rename(path)
+        staging = FOLDER / f".{key}"
+        shutil.rmtree(staging, ignore_errors=True)
+        staging.mkdir(parents=True)
+        _fill(staging, archives)
+        staging.rename(path)
         newest = sorted(_all(), key=lambda p: p.stat().st_mtime, reverse=True)
         for old in newest[_KEPT:]:
             shutil.rmtree(old, ignore_errors=True)
@@ -76,23 +76,23 @@ def _fill(root: Path, archives: Iterable[Path]) -> None:
 
 
 def plant(root: Path) -> bool:
-    """Give a node's containerd, which has never run, the newest seed; False when there is none that can be shared."""
+    """Populate a new containerd root from the newest seed. Return False if no seed can be used."""
     seeds = sorted(_all(), key=lambda p: p.stat().st_mtime)
     if not seeds or root.exists():
         return False
-    half = root.with_name(f"{root.name}.half")
-    shutil.rmtree(half, ignore_errors=True)
+    staging = root.with_name(f"{root.name}.half")
+    shutil.rmtree(staging, ignore_errors=True)
     try:
         for name in _SHARED:
-            (half / name).parent.mkdir(parents=True, exist_ok=True)
-            run("cp", "--archive", "--link", seeds[-1] / name, half / name)
+            (staging / name).parent.mkdir(parents=True, exist_ok=True)
+            run("cp", "--archive", "--link", seeds[-1] / name, staging / name)
         for name in _COPIED:
-            (half / name).parent.mkdir(parents=True, exist_ok=True)
-            shutil.copy2(seeds[-1] / name, half / name)
-    except (DevError, OSError) as e:  # another file system, or a seed that is being removed: it is only a short cut
+            (staging / name).parent.mkdir(parents=True, exist_ok=True)
+            shutil.copy2(seeds[-1] / name, staging / name)
+    except (DevError, OSError) as e:  # different file system, or the seed is being pruned; seeding is optional
         say(f"nodes start without unpacked images: {e}")
         with suppress(OSError):
-            shutil.rmtree(half)
+            shutil.rmtree(staging)
         return False
-    half.rename(root)
+    staging.rename(root)
     return True

@@ -1,8 +1,8 @@
-"""What a cluster's API server knows, as it was some time before: etcd's data copied while it runs, and put back later.
+"""Take and restore snapshots of a local cluster's etcd data.
 
-It is put back as Kubernetes' guide for the restoration of a backup says: no API server runs meanwhile, and afterwards
-everything that follows the API server starts again. Versions of objects go back too, as they do without
-`--bump-revision`: pods that watch from a later one hear nothing until that is reached again.
+A restore follows the Kubernetes guide: the API server is stopped meanwhile, and its clients are restarted afterwards.
+Resource versions go back too, as they do without `--bump-revision`. A Pod that watches from a later version gets no
+events until that version is reached again.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ def _copy(cluster: Cluster) -> Path:
 
 
 def take(cluster: Cluster) -> None:
-    """Remember the state of now, in place of one that was remembered before. etcd stands still for a moment."""
+    """Take a snapshot, replacing the previous one. etcd is paused during the copy."""
     pid = Processes(cluster.folder).pid(ETCD)
     if pid is None:
         raise DevError("etcd does not run; only a running one can be copied")
@@ -35,14 +35,14 @@ def take(cluster: Cluster) -> None:
     os.kill(pid, signal.SIGSTOP)
     try:
         _wait_stopped(pid)
-        # What a killed etcd would leave, which it can go on with: all of its writes up to one moment.
+        # The copy is crash-consistent, so etcd can start from it.
         shutil.copytree(cluster.folder / "etcd", _copy(cluster))
     finally:
         os.kill(pid, signal.SIGCONT)
 
 
 def _wait_stopped(pid: int) -> None:
-    """A thread may still be in the middle of a write when the signal was sent."""
+    """Wait until all threads have stopped, since one may still be writing after the signal is sent."""
     for _ in range(1000):
         stats = [p.read_text() for p in Path(f"/proc/{pid}/task").glob("*/stat")]
         if all(s.rpartition(")")[2].split()[0] == "T" for s in stats):
@@ -52,7 +52,7 @@ def _wait_stopped(pid: int) -> None:
 
 
 def put_back(cluster: Cluster) -> None:
-    """The state that `take` remembered is that of now; returns when the API server is ready."""
+    """Restore the snapshot from `take`, and wait until the API server is ready."""
     processes = Processes(cluster.folder)
     data = cluster.folder / "etcd"
     if not _copy(cluster).is_dir():
@@ -62,16 +62,16 @@ def put_back(cluster: Cluster) -> None:
     shutil.rmtree(data)
     _copy(cluster).rename(data)
     start_api_server(cluster)
-    followers = [n for n in processes.names() if n not in {ETCD, API_SERVER} and not n.endswith("-containerd")]
-    running = [n for n in followers if processes.pid(n) is not None]  # a node may be switched off
+    clients = [n for n in processes.names() if n not in {ETCD, API_SERVER} and not n.endswith("-containerd")]
+    running = [n for n in clients if processes.pid(n) is not None]  # a node may be switched off
     for name in running:
         processes.stop(name)
         processes.restart(name)
-    _stay(processes, running)
+    _keep_running(processes, running)
 
 
-def _stay(processes: Processes, names: list[str]) -> None:
-    """Of kubelets of one machine that start at the same moment one may end (`cluster.py` says why)."""
+def _keep_running(processes: Processes, names: list[str]) -> None:
+    """Restart programs that exit early, as one of several kubelets that start together may (see `cluster.py`)."""
     until = time.monotonic() + SETTLED
     while time.monotonic() < until:
         for name in names:

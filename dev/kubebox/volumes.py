@@ -1,7 +1,7 @@
 """Volumes of real size: each is an XFS file system in a sparse file, mounted through a loop device.
 
 They can be full, can grow while they are in use, and a flush reaches the machine's disk. XFS and not ext4, because
-growing ext4 in use needs a right (CAP_SYS_RESOURCE) that root lacks inside many virtual machines and containers.
+growing ext4 in use needs CAP_SYS_RESOURCE, which root lacks inside many virtual machines and containers.
 """
 
 from __future__ import annotations
@@ -40,7 +40,7 @@ def quantity(size: int) -> str:
 
 
 def size_for(requested: int) -> int:
-    """The size of the file system for a request, in bytes: whole blocks, and never too small to be made."""
+    """Round a request in bytes up to whole blocks, and to the minimum size of XFS."""
     return max(SMALLEST, -(-requested // _BLOCK) * _BLOCK)
 
 
@@ -66,16 +66,16 @@ class Volume:
         """Create and mount the volume; its size in bytes."""
         self.folder.mkdir(parents=True, exist_ok=True)
         if not self.image.exists():
-            half = self.folder / "image.half"
-            half.unlink(missing_ok=True)
-            with half.open("wb") as f:
+            staging = self.folder / "image.half"
+            staging.unlink(missing_ok=True)
+            with staging.open("wb") as f:
                 f.truncate(size)
-            run("mkfs.xfs", "-q", half)
-            half.rename(self.image)
+            run("mkfs.xfs", "-q", staging)
+            staging.rename(self.image)
         self.attach()
 
     def attach(self) -> None:
-        """Mount the volume, unless it is."""
+        """Mount the volume unless it is already mounted."""
         self.mount.mkdir(exist_ok=True)
         if self.mount.is_mount():
             return
@@ -85,7 +85,7 @@ class Volume:
         run("mount", "-t", "xfs", "-o", "nodiratime,noatime", self._device(), self.mount)
 
     def grow(self, size: int) -> None:
-        """Let the file system have at least `size` bytes; it stays in use meanwhile."""
+        """Expand the mounted file system to at least `size` bytes."""
         if self.image.stat().st_size < size:
             with self.image.open("r+b") as f:
                 f.truncate(size)
@@ -96,7 +96,7 @@ class Volume:
         run("xfs_growfs", "-d", self.mount)
 
     def remove(self) -> None:
-        """Unmount and delete; what is not there doesn't matter."""
+        """Unmount and delete the volume, ignoring parts that are already gone."""
         if self.mount.is_mount():
             run("umount", self.mount)
         if self.image.exists():

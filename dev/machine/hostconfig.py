@@ -1,4 +1,4 @@
-"""How this machine reaches Debian's and Python's packages, handed to image builds as build secrets.
+"""Pass the host's apt and pip settings to image builds as build secrets.
 
 A company's mirror, proxy or certificate authority is part of the machine, never of the project or of an image. A secret
 is mounted for one build step and leaves no trace in the layer. A machine with nothing special hands nothing over.
@@ -15,7 +15,7 @@ from pathlib import Path
 
 from dev.host import DevError, run, say
 
-_AUTHORITIES = ("PIP_CERT", "SSL_CERT_FILE", "REQUESTS_CA_BUNDLE")
+_CA_VARIABLES = ("PIP_CERT", "SSL_CERT_FILE", "REQUESTS_CA_BUNDLE")
 _PIP = ("index-url", "extra-index-url", "trusted-host", "proxy", "timeout", "default-timeout")
 _PROXIES = ("http_proxy", "https_proxy", "no_proxy")
 _DEBIAN_ORG = re.compile(r"https?://[\w.-]+\.debian\.org/debian(-security)?")
@@ -31,9 +31,7 @@ class Archives:
     security: str | None = None
 
     def sources(self, suite: str) -> str:
-        """A sources.list for `suite`. Without the security archive images would ship known holes, so it is never left
-        out where there is one.
-        """
+        """Render a sources.list for `suite`. It includes any security archive, or images would lack known fixes."""
         lines = [f"deb {self.main} {suite} main", f"deb {self.main} {suite}-updates main"] if self.main else []
         lines += [f"deb {self.security} {suite}-security main"] if self.security else []
         return "".join(f"{line}\n" for line in lines)
@@ -110,8 +108,8 @@ def _http_address(uri: str) -> str | None:
     return next((line.split()[0].rstrip("/") for line in candidates if re.match(r"https?://", line)), None)
 
 
-def _authority() -> Path | None:
-    named = [os.environ[name] for name in _AUTHORITIES if os.environ.get(name)]
+def _ca_bundle() -> Path | None:
+    named = [os.environ[name] for name in _CA_VARIABLES if os.environ.get(name)]
     for name in [*named, "/etc/ssl/certs/ca-certificates.crt"]:
         path = Path(name)
         if path.is_file():
@@ -133,7 +131,7 @@ def _pip_settings() -> dict[str, str]:
 
 
 def apt_settings() -> list[str]:
-    """What this machine's apt was told about dates and proxies (mirrors lag behind); signatures are always checked."""
+    """Return the host's apt settings for proxies and date checks (mirrors lag). Signatures are always checked."""
     dump = run("apt-config", "dump", "--format", '%f "%v";%n') if shutil.which("apt-config") else ""
     wanted = re.compile(r"Acquire::(Check-Valid-Until|Check-Date|https?::Proxy)\b")
     return [line for line in dump.splitlines() if wanted.match(line) and not line.endswith('"";')]
@@ -147,16 +145,16 @@ def write_secrets(folder: Path) -> dict[str, Path]:
     folder.mkdir(parents=True, exist_ok=True)
     folder.chmod(0o700)
     secrets: dict[str, Path] = {}
-    authority = _authority()
-    if authority:
-        secrets["ca"] = authority
+    ca_bundle = _ca_bundle()
+    if ca_bundle:
+        secrets["ca"] = ca_bundle
     pip = _pip_settings()
-    if authority:
+    if ca_bundle:
         pip["cert"] = "/run/secrets/ca"
     secrets["pip"] = folder / "pip.conf"
     secrets["pip"].write_text("[global]\n" + "".join(f"{k} = {v}\n" for k, v in pip.items()))
     apt = ['Acquire::Retries "3";', *apt_settings()]
-    if authority:
+    if ca_bundle:
         apt.append('Acquire::https::CAInfo "/run/secrets/ca";')
     for name in _PROXIES[:2]:
         value = os.environ.get(name) or os.environ.get(name.upper())

@@ -1,4 +1,4 @@
-"""TCP ports for servers of tests, several test processes at a time."""
+"""Reserve TCP ports for test servers, safely across concurrent test processes."""
 
 from __future__ import annotations
 
@@ -9,30 +9,31 @@ import socket
 from dev.host import DevError
 
 RANGE = (20_000, 29_000)
-"""Below those that connections begin at: one of theirs may be taken while a server is away for a moment, even by the
-connection that asks whether it is back."""
+"""Below the ephemeral range, where any client, even a readiness probe, could take a restarting server's port."""
 
 _held: list[socket.socket] = []
 
 
 def free_port(address: str) -> int:
-    """A port that is this process's until it ends: no other call gives it, here or in another process.
+    """Reserve a port until this process exits. No other call returns it, in any process.
 
-    A socket that is bound and never listens keeps it. A server that binds with SO_REUSEADDR, as all of ours do, listens
-    there all the same, again and again; a bind without that option is refused (socket(7)).
+    A bound socket that never listens holds the reservation. Servers that bind with SO_REUSEADDR, as all of ours do, can
+    still listen there any number of times. A bind without that option fails (socket(7)).
     """
     for _ in range(200):
         port = random.randrange(*RANGE)
-        keeps = socket.socket()
+        reservation = socket.socket()
         try:
-            keeps.bind((address, port))  # before the option is set: two that ask at once do not both get it
+            reservation.bind(
+                (address, port)
+            )  # before SO_REUSEADDR, so that only one of two concurrent callers succeeds
         except OSError:
-            keeps.close()
+            reservation.close()
             continue
-        keeps.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        reservation.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         if not _held:
             atexit.register(_close)
-        _held.append(keeps)
+        _held.append(reservation)
         return port
     raise DevError(f"no port of {address} from {RANGE[0]} to {RANGE[1]} is free")
 

@@ -58,7 +58,7 @@ class ApiServer:
         processes.wait(API_SERVER, self.ready, 120, "the API server's readiness")
 
     def ready(self) -> bool:
-        """Whether it answers and calls itself ready."""
+        """Return whether /readyz succeeds."""
         context = ssl.create_default_context(cafile=str(self.folder / "pki" / "ca.crt"))
         context.load_cert_chain(self.folder / "pki" / "admin.crt", self.folder / "pki" / "admin.key")
         try:
@@ -70,7 +70,7 @@ class ApiServer:
 
 @contextlib.contextmanager
 def running(folder: Path) -> Iterator[ApiServer]:
-    """An API server with its own etcd and ports for as long as the block lasts."""
+    """Run an API server with its own etcd and ports for the duration of the block."""
     binary = programs.ensure("kubebox")
     processes = Processes(folder)
     server = ApiServer(folder, free_port(ADDRESS), free_port(ADDRESS))
@@ -91,7 +91,7 @@ def running(folder: Path) -> Iterator[ApiServer]:
                 address=ADDRESS,
                 port=server.port,
                 services="10.255.0.0/16",
-                # Nobody listens for Services here, and no controller makes the tokens that pods would need.
+                # There is no Service routing here, and no controller to create the tokens that Pods would need.
                 more=["--disable-admission-plugins=ServiceAccount", "--endpoint-reconciler-type=none"],
             ),
         )

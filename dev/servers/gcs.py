@@ -1,4 +1,4 @@
-"""An emulator of Google Cloud Storage for tests: fake-gcs-server on a folder. Google's own server is never asked.
+"""An emulator of Google Cloud Storage for tests: fake-gcs-server on a folder. Google's own server is not used.
 
     python -m dev.gcs FOLDER [--address 127.0.0.1] [--port 4443] [--tls]     run one until it is interrupted
 
@@ -33,7 +33,7 @@ NAME = "fake-gcs-server"
 
 @dataclass(frozen=True, slots=True)
 class GcsServer(StoreServer):
-    """A running emulator, or one that ran: `start` brings it back with the same data and address."""
+    """An emulator. After `stop`, `start` brings it back with the same data and address."""
 
     program: ClassVar[str] = NAME
     folder: str
@@ -42,7 +42,7 @@ class GcsServer(StoreServer):
     tls: bool = False
 
     def make_bucket(self, name: str) -> None:
-        """A bucket; one that is there is left as it is."""
+        """Create a bucket unless it exists."""
         request = urllib.request.Request(
             f"{self.endpoint}/storage/v1/b?project=test",
             data=json.dumps({"name": name}).encode(),
@@ -60,34 +60,34 @@ class GcsServer(StoreServer):
         """Start the server unless it runs, and wait until it accepts connections."""
         folder = Path(self.folder)
         (folder / "data").mkdir(parents=True, exist_ok=True)
-        words: list[object] = [programs.ensure(NAME), "-backend", "filesystem", "-filesystem-root", folder / "data"]
-        words += ["-host", self.address, "-port", self.port, "-public-host", f"{self.address}:{self.port}"]
-        words += ["-scheme", "https" if self.tls else "http", "-log-level", "error"]
+        command: list[object] = [programs.ensure(NAME), "-backend", "filesystem", "-filesystem-root", folder / "data"]
+        command += ["-host", self.address, "-port", self.port, "-public-host", f"{self.address}:{self.port}"]
+        command += ["-scheme", "https" if self.tls else "http", "-log-level", "error"]
         if self.tls:
             pki = folder / "pki"
-            words += ["-cert-location", pki / "server.crt", "-private-key-location", pki / "server.key"]
-        self._processes.start(NAME, words)
+            command += ["-cert-location", pki / "server.crt", "-private-key-location", pki / "server.key"]
+        self._processes.start(NAME, command)
         self._processes.wait(NAME, self._accepts, timeout, f"the emulator at {self.endpoint}")
 
 
 def ensure(folder: Path, *, address: str = "127.0.0.1", port: int = 0, tls: bool = False) -> GcsServer:
-    """The server of a folder, running: the one that was there with its data, or a new one (port 0: any)."""
-    known = folder / "server.json"
+    """Start the folder's server, creating it if necessary. Port 0 selects a free port."""
+    settings = folder / "server.json"
     try:
-        server = GcsServer(**json.loads(known.read_text()))
+        server = GcsServer(**json.loads(settings.read_text()))
     except (FileNotFoundError, ValueError, TypeError):
         folder.mkdir(parents=True, exist_ok=True)
         if tls:
             Authority.create(folder / "pki", "matriarch-gcs").issue("server", "gcs", names=[address, "localhost"])
         server = GcsServer(folder=str(folder), address=address, port=port or free_port(address), tls=tls)
-        known.write_text(json.dumps(asdict(server)))
+        settings.write_text(json.dumps(asdict(server)))
     server.start()
     return server
 
 
 @contextlib.contextmanager
 def temporary(folder: Path, *, tls: bool = False) -> Iterator[GcsServer]:
-    """A server on the loopback interface for as long as the block lasts; its folder is deleted after it."""
+    """Run a server on loopback for the duration of the block, then delete its folder."""
     server = ensure(folder, tls=tls)
     try:
         yield server

@@ -1,4 +1,4 @@
-"""A real S3 server for tests: versitygw on a folder, with keys made anew for every server.
+"""A real S3 server for tests: versitygw on a folder, with random keys for each server.
 
     python -m dev.s3 FOLDER [--address 127.0.0.1] [--port 7070] [--tls]     run one until it is interrupted
 
@@ -60,7 +60,7 @@ def connect(endpoint: str, access_key: str, secret_key: str, ca_file: Path | Non
 
 @dataclass(frozen=True, slots=True)
 class S3Server(StoreServer):
-    """A running server, or one that ran: `start` brings it back with the same data, keys and address."""
+    """An S3 server. After `stop`, `start` brings it back with the same data, keys and address."""
 
     program: ClassVar[str] = NAME
     folder: str
@@ -75,7 +75,7 @@ class S3Server(StoreServer):
         return connect(self.endpoint, self.access_key, self.secret_key, self.ca_file)
 
     def make_bucket(self, name: str, *, versioning: bool = False, object_lock: bool = False) -> None:
-        """A bucket; one that is there is left as it is."""
+        """Create a bucket unless it exists."""
         client = self.client()
         with contextlib.suppress(client.exceptions.BucketAlreadyOwnedByYou, client.exceptions.BucketAlreadyExists):
             client.create_bucket(Bucket=name, ObjectLockEnabledForBucket=object_lock)
@@ -83,20 +83,22 @@ class S3Server(StoreServer):
             client.put_bucket_versioning(Bucket=name, VersioningConfiguration={"Status": "Enabled"})
 
     def user(self, bucket: str, *actions: str) -> tuple[str, str]:
-        """Access key and secret of a new identity that may do exactly this (`s3:GetObject` and so on) in a bucket."""
+        """Create a user limited to `actions` (such as `s3:GetObject`) in a bucket. Return its access key and secret."""
         access = secrets.token_hex(10)
         secret = secrets.token_urlsafe(30)
-        words: list[object] = [programs.ensure(NAME), "admin", "--endpoint-url", self.endpoint, "--region", REGION]
-        words += ["--allow-insecure"] if self.tls else []
-        words += ["create-user", "--access", access, "--secret", secret, "--role", "user"]
+        command: list[object] = [programs.ensure(NAME), "admin", "--endpoint-url", self.endpoint, "--region", REGION]
+        command += ["--allow-insecure"] if self.tls else []
+        command += ["create-user", "--access", access, "--secret", secret, "--role", "user"]
         root = {"ADMIN_ACCESS_KEY_ID": self.access_key, "ADMIN_SECRET_ACCESS_KEY": self.secret_key}
-        subprocess.run([str(w) for w in words], env={**os.environ, **root}, check=True, capture_output=True, timeout=30)
+        subprocess.run(
+            [str(w) for w in command], env={**os.environ, **root}, check=True, capture_output=True, timeout=30
+        )
         client = self.client()
         try:
             policy = json.loads(client.get_bucket_policy(Bucket=bucket)["Policy"])
         except client.exceptions.ClientError:
             policy = {"Version": "2012-10-17", "Statement": []}
-        where = [f"arn:aws:s3:::{bucket}", f"arn:aws:s3:::{bucket}/*"]
+        resources = [f"arn:aws:s3:::{bucket}", f"arn:aws:s3:::{bucket}/*"]
         for action in actions:  # on the bucket or on objects, never both: a policy that mixes them is refused
             on_bucket = "Bucket" in action
             policy["Statement"].append(
@@ -104,7 +106,7 @@ class S3Server(StoreServer):
                     "Effect": "Allow",
                     "Principal": {"AWS": [access]},
                     "Action": [action],
-                    "Resource": [where[0] if on_bucket else where[1]],
+                    "Resource": [resources[0] if on_bucket else resources[1]],
                 }
             )
         client.put_bucket_policy(Bucket=bucket, Policy=json.dumps(policy))
@@ -115,7 +117,7 @@ class S3Server(StoreServer):
         folder = Path(self.folder)
         for name in ("data", "versions", "iam"):
             (folder / name).mkdir(parents=True, exist_ok=True)
-        words: list[object] = [
+        command: list[object] = [
             programs.ensure(NAME),
             "--port",
             f"{self.address}:{self.port}",
@@ -126,24 +128,24 @@ class S3Server(StoreServer):
             folder / "iam",
         ]
         if self.tls:
-            words += ["--cert", folder / "pki" / "server.crt", "--key", folder / "pki" / "server.key"]
-        words += ["posix", "--versioning-dir", folder / "versions", folder / "data"]
+            command += ["--cert", folder / "pki" / "server.crt", "--key", folder / "pki" / "server.key"]
+        command += ["posix", "--versioning-dir", folder / "versions", folder / "data"]
         keys = {"ROOT_ACCESS_KEY": self.access_key, "ROOT_SECRET_KEY": self.secret_key}
-        self._processes.start(NAME, words, env=keys)
+        self._processes.start(NAME, command, env=keys)
         self._processes.wait(NAME, self._accepts, timeout, f"the S3 server at {self.endpoint}")
 
 
 def ensure(folder: Path, *, address: str = "127.0.0.1", port: int = 0, tls: bool = False) -> S3Server:
-    """The server of a folder, running: the one that was there with its keys and data, or a new one (port 0: any)."""
-    known = folder / "server.json"
+    """Start the folder's server with its existing keys and data, or create one. Port 0 selects a free port."""
+    settings = folder / "server.json"
     try:
-        server = S3Server(**json.loads(known.read_text()))
+        server = S3Server(**json.loads(settings.read_text()))
     except (FileNotFoundError, ValueError, TypeError):
         server = _new(folder, address=address, port=port or free_port(address), tls=tls)
-        half = known.with_suffix(".half")
-        half.touch(mode=0o600)
-        half.write_text(json.dumps(asdict(server)))
-        half.rename(known)
+        staging = settings.with_suffix(".half")
+        staging.touch(mode=0o600)
+        staging.write_text(json.dumps(asdict(server)))
+        staging.rename(settings)
     server.start()
     return server
 
@@ -164,7 +166,7 @@ def _new(folder: Path, *, address: str, port: int, tls: bool) -> S3Server:
 
 @contextlib.contextmanager
 def temporary(folder: Path, *, tls: bool = False) -> Iterator[S3Server]:
-    """A server on the loopback interface for as long as the block lasts; its folder is deleted after it."""
+    """Run a server on loopback for the duration of the block, then delete its folder."""
     server = ensure(folder, tls=tls)
     try:
         yield server

@@ -1,4 +1,4 @@
-"""What the servers of objects have in common that tests run: an address, one process, and its faults."""
+"""The base class of the tests' object store servers: an address, one process, and fault injection."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from dev.kubebox.processes import Processes, kill
 
 
 class StoreServer:
-    """`program` of dev.toolchain.programs on `folder`; `start` is each one's own."""
+    """Runs `program` from dev.toolchain.programs on `folder`. Subclasses implement `start`."""
 
     program: ClassVar[str]
     folder: str
@@ -26,7 +26,7 @@ class StoreServer:
 
     @property
     def ca_file(self) -> Path | None:
-        """The authority that signed the server's certificate; None without TLS."""
+        """The CA that signed the server's certificate; None without TLS."""
         return Path(self.folder) / "pki" / "ca.crt" if self.tls else None
 
     @property
@@ -36,12 +36,12 @@ class StoreServer:
     def _accepts(self) -> bool:
         try:
             with socket.create_connection((self.address, self.port), timeout=1) as s:
-                return bool(s.getsockname() != s.getpeername())  # the kernel connects a port that is free with itself
+                return bool(s.getsockname() != s.getpeername())  # rule out a TCP self-connection to a free port
         except OSError:
             return False
 
     def stop(self) -> None:
-        """Kill the server, in the middle of whatever it does; finished objects stay."""
+        """Kill the server immediately. Completed objects are kept."""
         self._processes.stop(self.program)
 
     def freeze(self) -> None:
@@ -49,7 +49,7 @@ class StoreServer:
         self._signal(signal.SIGSTOP)
 
     def thaw(self) -> None:
-        """Let a frozen server go on."""
+        """Resume a frozen server."""
         self._signal(signal.SIGCONT)
 
     def _signal(self, number: signal.Signals) -> None:

@@ -1,7 +1,6 @@
-"""Programs as conda-forge builds them, for machines with micromamba: a download instead of ten minutes of compiling.
+"""Download prebuilt programs from conda-forge with micromamba, which saves ten minutes of compiling.
 
-Each file is pinned by its SHA-256, so that it is the same one everywhere. Where anything is missing or differs, the
-caller compiles as on every other machine.
+Each file is pinned by its SHA-256. If a file is missing or differs, the caller compiles the program instead.
 """
 
 from __future__ import annotations
@@ -19,7 +18,7 @@ from pathlib import Path
 from dev.host import CACHE, DevError, lock
 
 LIMIT = 300.0
-"""Seconds for a download. Compiling takes less than waiting for longer."""
+"""Download timeout in seconds. Beyond it, compiling is faster."""
 _ONE_DOWNLOAD = threading.Lock()
 
 
@@ -62,32 +61,38 @@ def at_hand() -> bool:
 
 
 def fetch(ready: Ready, folder: Path) -> None:
-    """Puts the files into `folder`. Raises DevError, in one sentence, where they are not to be had."""
-    work = folder / "conda"  # its cache of packages too: nobody needs that again
-    where = work / "env"
+    """Download the pinned files into `folder`. Raises DevError if they are unavailable."""
+    work = folder / "conda"  # includes the package cache, which is not reused
+    prefix = work / "env"
     try:
         # Parsing the channel's index takes longer than a download, so all downloads share it, one at a time.
         with _ONE_DOWNLOAD, lock(CACHE / "conda-index.lock"):
             (CACHE / "conda-index").mkdir(exist_ok=True)
             (work / "pkgs").mkdir(parents=True)
             (work / "pkgs/cache").symlink_to(CACHE / "conda-index")
-            _create(ready.packages, work, where)
-        for name, wanted in ready.files.items():
-            _check_digest(where / "bin" / name, wanted)
-            (where / "bin" / name).rename(folder / name)
+            _create(ready.packages, work, prefix)
+        for name, expected in ready.files.items():
+            _check_digest(prefix / "bin" / name, expected)
+            (prefix / "bin" / name).rename(folder / name)
     except OSError as e:
         raise DevError(f"conda-forge's packages are not as expected: {e}") from e
     finally:
         shutil.rmtree(work, ignore_errors=True)
 
 
-def _create(packages: Iterable[str], root: Path, where: Path) -> None:
-    words = ["micromamba", "create", "--yes", "--quiet", "--root-prefix", str(root), "--prefix", str(where)]
-    words += ["--channel", "conda-forge", "--override-channels", "--no-deps", *packages]
+def _create(packages: Iterable[str], root: Path, prefix: Path) -> None:
+    command = ["micromamba", "create", "--yes", "--quiet", "--root-prefix", str(root), "--prefix", str(prefix)]
+    command += ["--channel", "conda-forge", "--override-channels", "--no-deps", *packages]
     environment = {**os.environ, "CONDA_PKGS_DIRS": str(root / "pkgs")}
     try:
         done = subprocess.run(
-            words, stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=LIMIT, check=False, env=environment
+            command,
+            stdin=subprocess.DEVNULL,
+            capture_output=True,
+            text=True,
+            timeout=LIMIT,
+            check=False,
+            env=environment,
         )
     except subprocess.TimeoutExpired:
         raise DevError(f"conda-forge did not answer within {LIMIT:.0f} s") from None
@@ -95,8 +100,8 @@ def _create(packages: Iterable[str], root: Path, where: Path) -> None:
         raise DevError(f"micromamba: {(done.stderr or done.stdout).strip()[-300:]}")
 
 
-def _check_digest(path: Path, wanted: str) -> None:
+def _check_digest(path: Path, expected: str) -> None:
     with path.open("rb") as file:
-        got = hashlib.file_digest(file, "sha256").hexdigest()
-    if got != wanted:
-        raise DevError(f"{path.name} from conda-forge has SHA-256 {got}, and {wanted} is known")
+        actual = hashlib.file_digest(file, "sha256").hexdigest()
+    if actual != expected:
+        raise DevError(f"{path.name} from conda-forge has SHA-256 {actual}, and {expected} was expected")

@@ -1,4 +1,4 @@
-"""A program out of a Debian package that is not installed: its services and what it depends on stay away."""
+"""Extract a program from a Debian package, without installing its services or dependencies."""
 
 from __future__ import annotations
 

@@ -1,8 +1,7 @@
-"""Go itself, for the programs that `dev/toolchain/programs.py` builds.
+"""Provide a Go toolchain for the programs that `dev/toolchain/programs.py` builds.
 
-Any Go from 1.21 on fetches the version that a module asks for. Debian 12 has an older one, which can still download
-modules, and Go's releases are modules: so the old one brings the new one, from the same proxy as everything else and
-checked against the same sums.
+Go 1.21 and later download the toolchain that a module requires. Debian 12's Go is older, but Go releases are published
+as modules, so it can download a newer one through the usual proxy and checksum verification.
 """
 
 from __future__ import annotations
@@ -15,12 +14,12 @@ from pathlib import Path
 
 from dev.host import CACHE, MissingPrerequisiteError, run, say
 
-VERSION = "1.26.7"  # what the most demanding of the programs asks for; a later one would fetch its own
-INSTALLED = Path("/usr/local/go/bin")  # by Go's own installer; as dev/setup.sh
+VERSION = "1.26.7"  # the highest that any program requires; it would download a later one by itself
+INSTALLED = Path("/usr/local/go/bin")  # the official installer's location, as in dev/setup.sh
 
 
 def put_on_path() -> None:
-    """After this, `go` is one that can build everything. Raises DevError where there is none at all."""
+    """Put a Go that can build all programs on PATH. Raises DevError if no Go is installed."""
     if (INSTALLED / "go").exists():
         _prefer(INSTALLED)
     if shutil.which("go") is None:
@@ -28,7 +27,7 @@ def put_on_path() -> None:
     match = re.search(r"go1\.(\d+)", run("go", "version"))
     if match and int(match.group(1)) < 21:
         _prefer(_newer() / "bin")
-        os.environ.pop("GOROOT", None)  # that of the old one
+        os.environ.pop("GOROOT", None)  # it points to the old toolchain
 
 
 def _prefer(folder: Path) -> None:
@@ -36,25 +35,25 @@ def _prefer(folder: Path) -> None:
 
 
 def _newer() -> Path:
-    """The release in the cache; whole when it is there under this name."""
+    """Return the cached toolchain, downloading it atomically if necessary."""
     root = CACHE / f"go-{VERSION}"
     if root.exists():
         return root
-    system, processor = run("go", "env", "GOHOSTOS", "GOHOSTARCH").split()
+    system, architecture = run("go", "env", "GOHOSTOS", "GOHOSTARCH").split()
     say(f"fetching Go {VERSION}: the installed one is too old to do so by itself")
     CACHE.mkdir(parents=True, exist_ok=True)
-    with tempfile.TemporaryDirectory(prefix=".go-", dir=CACHE) as half:
-        module = f"golang.org/toolchain@v0.0.1-go{VERSION}.{system}-{processor}"
-        env = {**os.environ, "GOMODCACHE": half, "GOFLAGS": "-modcacherw"}
-        run("go", "mod", "download", module, env=env, cwd=Path(half), timeout=1800)
-        made = Path(half) / module
-        _unpack(made)
-        made.rename(root)
+    with tempfile.TemporaryDirectory(prefix=".go-", dir=CACHE) as staging:
+        module = f"golang.org/toolchain@v0.0.1-go{VERSION}.{system}-{architecture}"
+        env = {**os.environ, "GOMODCACHE": staging, "GOFLAGS": "-modcacherw"}
+        run("go", "mod", "download", module, env=env, cwd=Path(staging), timeout=1800)
+        downloaded = Path(staging) / module
+        _unpack(downloaded)
+        downloaded.rename(root)
     return root
 
 
 def _unpack(root: Path) -> None:
-    """Undo what a module may not have, as a newer Go does: files that can be run, and modules inside."""
+    """Restore what a module archive cannot hold, as newer Go does: execute bits and nested go.mod files."""
     for program in [*(root / "bin").rglob("*"), *(root / "pkg" / "tool").rglob("*")]:
         program.chmod(0o755)
     for hidden in [*(root / "src").rglob("_go.mod")]:

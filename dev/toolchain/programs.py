@@ -22,7 +22,7 @@ CoreDNS and Helm come from conda-forge (`dev/toolchain/conda.py`); kubebox is th
 its name. With apt, etcd, promtool and prometheus come from Debian (`dev/toolchain/debian.py`).
 
 A program's file name in the cache holds a hash of what it is made of: a change builds a new file beside the old one,
-and a file under its final name is always whole. `bin/NAME` is a link to the newest, and `bin/kubectl` calls kubebox's.
+and files are renamed into place when complete. `bin/NAME` is a link to the newest, and `bin/kubectl` calls kubebox's.
 """
 
 from __future__ import annotations
@@ -54,7 +54,7 @@ _STAMPS = " ".join(
 
 @dataclass(frozen=True, slots=True)
 class Program:
-    """Built either from a folder of this project or from a module at a version; `takes` is for the one who waits."""
+    """A program built from a project folder or a versioned module. `takes` is the build time shown to the user."""
 
     name: str
     takes: str
@@ -66,14 +66,14 @@ class Program:
     tests: bool = False  # only for tests or the demo
     ready: conda.Ready | None = None
     companion: Program | None = None  # a component that `ready` lacks
-    package: str = ""  # Debian's that holds it
+    package: str = ""  # the Debian package that contains it
     suite: str = ""  # the Debian release to take the package from; default: the machine's
     unoptimized: tuple[str, ...] = ()  # patterns of Go packages to compile without optimization, which is faster
 
     def key(self) -> str:
-        """12 hex digits over everything that decides what is built."""
+        """Return a hash of all build inputs, as 12 hex digits."""
         sources = [f"{p.name}\0{p.read_text()}" for p in sorted(self.folder.iterdir())] if self.folder else []
-        tags = [self.tags] if self.tags else []  # so that those without are what they were before there were any
+        tags = [self.tags] if self.tags else []  # omitted if empty, which keeps the keys of untagged programs stable
         ready = [repr(self.ready)] if self.ready else []
         if self.companion:
             ready += [self.companion.key(), self.companion.package, self.companion.suite]
@@ -196,7 +196,7 @@ _COMPILER = threading.Lock()
 
 
 def ensure(name: str) -> Path:
-    """The path of a program; built when it is not there."""
+    """Return the path of a program, building it if necessary."""
     program = PROGRAMS[name]
     if not program.path.exists():
         with lock(CACHE / f"program-{name}.lock"):
@@ -214,107 +214,107 @@ def ensure_all(names: Iterable[str]) -> None:
 
 def _build(program: Program) -> None:
     BIN.mkdir(parents=True, exist_ok=True)
-    half = BIN / f".{program.name}.{os.getpid()}"
-    shutil.rmtree(half, ignore_errors=True)
-    half.mkdir()
+    staging = BIN / f".{program.name}.{os.getpid()}"
+    shutil.rmtree(staging, ignore_errors=True)
+    staging.mkdir()
     try:
-        _fetch_or_compile(program, half)
-        (half / program.name).rename(program.path)
+        _fetch_or_compile(program, staging)
+        (staging / program.name).rename(program.path)
     finally:
-        shutil.rmtree(half, ignore_errors=True)
+        shutil.rmtree(staging, ignore_errors=True)
     link = BIN / f".{program.name}.link"
     link.unlink(missing_ok=True)
     link.symlink_to(program.path.name)
     link.rename(BIN / program.name)
 
 
-def _fetch_or_compile(program: Program, half: Path) -> None:
-    if _fetched(program, half):
+def _fetch_or_compile(program: Program, staging: Path) -> None:
+    if _fetched(program, staging):
         return
     if not (program.folder or program.module):
         raise MissingPrerequisiteError(f"{program.name} comes only from conda-forge, through micromamba", "micromamba")
     # One at a time: a Go build uses every core, and the next one reuses its compiled packages.
     with _COMPILER, lock(CACHE / "programs.lock"):
-        _compile(program, half)
+        _compile(program, staging)
 
 
-def _fetched(program: Program, half: Path) -> bool:
-    """Whether it came ready made."""
+def _fetched(program: Program, staging: Path) -> bool:
+    """Try to download a prebuilt program, and return whether that succeeded."""
     if program.package:
         say(f"fetching {program.name} from Debian")
         try:
-            debian.fetch(program.package, f"usr/bin/{program.name}", half, suite=program.suite)
-            run(half / program.name, "--version", timeout=60)  # it may need a newer C library than the machine has
+            debian.fetch(program.package, f"usr/bin/{program.name}", staging, suite=program.suite)
+            run(staging / program.name, "--version", timeout=60)  # it may need a newer C library than the machine has
             return True
         except DevError as e:
-            (half / program.name).unlink(missing_ok=True)
-            say(f"{program.name} does not come ready made: {e}")
+            (staging / program.name).unlink(missing_ok=True)
+            say(f"{program.name} is not available prebuilt: {e}")
     if program.ready is None or not conda.at_hand():
         return False
     say(f"fetching {program.name} from conda-forge")
     try:
-        conda.fetch(program.ready, half)
+        conda.fetch(program.ready, staging)
     except DevError as e:
-        say(f"{program.name} does not come ready made: {e}")
+        say(f"{program.name} is not available prebuilt: {e}")
         return False
     if program.companion:
-        _fetch_or_compile(program.companion, half)
-        _join(program, half)
+        _fetch_or_compile(program.companion, staging)
+        _join(program, staging)
     return True
 
 
-def _join(kubebox: Program, half: Path) -> None:
-    """One program out of those of each component, which stay beside it. The script comes last: it is what counts."""
+def _join(kubebox: Program, staging: Path) -> None:
+    """Install the components, then write the script that dispatches to them and marks the build as complete."""
     parts = BIN / f"{kubebox.path.name}.parts"
     shutil.rmtree(parts, ignore_errors=True)
     parts.mkdir()
-    for file in sorted(half.iterdir()):
+    for file in sorted(staging.iterdir()):
         file.rename(parts / file.name)
-    script = half / kubebox.name
+    script = staging / kubebox.name
     script.write_text(f'#!/bin/sh\ncomponent=$1\nshift\nexec {shlex.quote(str(parts))}/"$component" "$@"\n')
     script.chmod(0o755)
 
 
-def _compile(program: Program, half: Path) -> None:
-    """Into `half`, under the program's name."""
+def _compile(program: Program, staging: Path) -> None:
+    """Compile the program into `staging`."""
     gotoolchain.put_on_path()
     say(f"building {program.name} ({program.takes}, once)")
     # The result must not depend on the caller's Go settings, and runs in containers that have no C library.
     env = {
         **os.environ,
         "CGO_ENABLED": "0",
-        "GOBIN": str(half),
+        "GOBIN": str(staging),
         "GOFLAGS": "-buildvcs=false -mod=mod",
-        "GOGC": "400",  # a compiler ends before its memory matters
+        "GOGC": "400",  # compiler processes are short-lived, so trade memory for speed
         "GOTOOLCHAIN": "auto",
     }
     log = CACHE / "logs" / f"program-{program.name}.log"
     log.parent.mkdir(parents=True, exist_ok=True)
     if program.folder:
         env["GOFLAGS"] = "-buildvcs=false -mod=readonly"
-        words = ["go", "build", "-o", str(half / program.name), "."]
+        command = ["go", "build", "-o", str(staging / program.name), "."]
         cwd = program.folder
     else:
-        words = ["go", "install", f"{program.module}@{program.version}"]
-        cwd = half
-    # What `-s` would leave out of the program need not be made first: a sixth of the time.
+        command = ["go", "install", f"{program.module}@{program.version}"]
+        cwd = staging
+    # Skip the DWARF data that `-s` would strip anyway, which saves a sixth of the time.
     flags = ["-ldflags", program.ldflags, "-gcflags", "all=-dwarf=false", "-tags", program.tags]
-    words[2:2] = [*flags, *(f"-gcflags={pattern}=-dwarf=false -N -l" for pattern in program.unoptimized)]
+    command[2:2] = [*flags, *(f"-gcflags={pattern}=-dwarf=false -N -l" for pattern in program.unoptimized)]
     with log.open("w") as f:
         done = subprocess.run(
-            words, cwd=cwd, env=env, stdout=f, stderr=f, stdin=subprocess.DEVNULL, timeout=3600, check=False
+            command, cwd=cwd, env=env, stdout=f, stderr=f, stdin=subprocess.DEVNULL, timeout=3600, check=False
         )
     if done.returncode:
         last = "\n".join(log.read_text(errors="replace").splitlines()[-15:])
-        raise DevError(f"building {program.name} failed (all of it in {log}); it ended so:\n{last}")
+        raise DevError(f"building {program.name} failed (the full log is {log}):\n{last}")
 
 
 def _write_kubectl() -> None:
-    """`kubectl` under its own name, for a person's shell: it is a part of kubebox."""
-    half = BIN / f".kubectl.{os.getpid()}"
-    half.write_text(f'#!/bin/sh\nexec {shlex.quote(str(BIN / "kubebox"))} kubectl "$@"\n')
-    half.chmod(0o755)
-    half.rename(BIN / "kubectl")
+    """Write a `kubectl` wrapper around kubebox, for the user's shell."""
+    staging = BIN / f".kubectl.{os.getpid()}"
+    staging.write_text(f'#!/bin/sh\nexec {shlex.quote(str(BIN / "kubebox"))} kubectl "$@"\n')
+    staging.chmod(0o755)
+    staging.rename(BIN / "kubectl")
 
 
 def main() -> None:
