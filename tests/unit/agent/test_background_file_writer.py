@@ -1,4 +1,4 @@
-"""The copies on the volume: the newest gets there, also over a disk that fails for a while, and nobody waits for it."""
+"""The background writer stores the newest content without blocking its caller, and retries after disk errors."""
 
 from __future__ import annotations
 
@@ -15,16 +15,16 @@ from matriarch.common.errors import Unavailable
 
 
 @pytest.fixture(autouse=True)
-def _hurry(monkeypatch: pytest.MonkeyPatch) -> None:
+def _short_pauses(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(member_files, "FIRST_PAUSE", 0.02)
     monkeypatch.setattr(member_files, "LONGEST_PAUSE", 0.05)
 
 
-def until(seen: Callable[[], bool]) -> bool:
+def until(condition: Callable[[], bool]) -> bool:
     end = time.monotonic() + 20
-    while not seen() and time.monotonic() < end:
+    while not condition() and time.monotonic() < end:
         time.sleep(0.01)
-    return seen()
+    return condition()
 
 
 @pytest.mark.parametrize("error", [OSError(28, "No space left on device"), Unavailable("the disk does not answer")])
@@ -37,14 +37,14 @@ def test_a_write_that_fails_is_tried_again(error: Exception) -> None:
             raise failures.pop()
         written.append(content)
 
-    copy = BackgroundFileWriter("the Lease", write)
-    copy.keep({"epoch": 1})
+    writer = BackgroundFileWriter("the Lease", write)
+    writer.keep({"epoch": 1})
     assert until(lambda: written == [{"epoch": 1}])
-    copy.keep({"epoch": 2})
+    writer.keep({"epoch": 2})
     assert until(lambda: written == [{"epoch": 1}, {"epoch": 2}])
 
 
-def test_what_is_old_by_now_is_left_out_and_the_newest_is_last() -> None:
+def test_superseded_content_is_skipped() -> None:
     written: list[int] = []
     disk = threading.Event()
     begun = threading.Event()
@@ -54,11 +54,11 @@ def test_what_is_old_by_now_is_left_out_and_the_newest_is_last() -> None:
         disk.wait(20)
         written.append(content["epoch"])
 
-    copy = BackgroundFileWriter("the Lease", write)
-    copy.keep({"epoch": 1})
+    writer = BackgroundFileWriter("the Lease", write)
+    writer.keep({"epoch": 1})
     assert begun.wait(20)
     for epoch in range(2, 50):
-        copy.keep({"epoch": epoch})  # and does not wait for the disk
+        writer.keep({"epoch": epoch})  # does not block on the disk
     disk.set()
     assert until(lambda: written[-1:] == [49])
     assert written == [1, 49]

@@ -1,4 +1,4 @@
-"""What an agent makes of a configuration that wants clients out: it says so only once nobody is left."""
+"""When the configuration locks clients out, the agent confirms it only after all sessions have ended."""
 
 from __future__ import annotations
 
@@ -19,31 +19,31 @@ from tests.unit.support.agent_fakes import FakeInstance, FakeServer
 
 
 class Server(FakeServer):
-    """Somebody stays for as many looks as `stays` says."""
+    """A server on which `disconnect_clients` fails `failures` times."""
 
     limits_raised = False
 
-    def __init__(self, stays: int = 0) -> None:
-        self.door: GateMode = "waits"
-        self.did: list[str] = []
-        self.stays = stays
+    def __init__(self, failures: int = 0) -> None:
+        self.gate_mode: GateMode = "waits"
+        self.calls: list[str] = []
+        self.failures = failures
 
-    async def set_gate(self, door: GateMode) -> None:
-        self.door = door
-        self.did.append(door)
+    async def set_gate(self, gate_mode: GateMode) -> None:
+        self.gate_mode = gate_mode
+        self.calls.append(gate_mode)
 
-    async def configure(self, door: GateMode) -> None:
-        await self.set_gate(door)
+    async def configure(self, gate_mode: GateMode) -> None:
+        await self.set_gate(gate_mode)
 
     async def disconnect_clients(self) -> None:
-        self.did.append("send away")
-        if self.stays:
-            self.stays -= 1
+        self.calls.append("disconnect")
+        if self.failures:
+            self.failures -= 1
             raise Unavailable("a client's session did not end")
 
 
 @pytest.fixture(autouse=True)
-def _only_the_door(monkeypatch: pytest.MonkeyPatch) -> None:
+def _gate_settings_only(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(settings, "server_settings", lambda _instance, _names, *, gate: gate)
 
 
@@ -59,51 +59,51 @@ def instance(server: Server, closed_by: str = "") -> Any:
     )
 
 
-async def test_it_is_said_only_once_nobody_is_left() -> None:
-    server = Server(stays=1)
-    one = instance(server, "r1")
+async def test_closure_is_reported_only_after_all_sessions_end() -> None:
+    server = Server(failures=1)
+    member = instance(server, "r1")
     with pytest.raises(Unavailable):
-        await apply_config(one, "", gate="open")
-    assert (server.door, one.gate.closed_by) == ("closed", "")
-    await apply_config(one, "", gate="open")
-    assert one.gate.closed_by == "r1"
-    server.did.clear()
-    await apply_config(one, "", gate="open")
-    assert server.did == [], "nothing changed"
+        await apply_config(member, "", gate="open")
+    assert (server.gate_mode, member.gate.closed_by) == ("closed", "")
+    await apply_config(member, "", gate="open")
+    assert member.gate.closed_by == "r1"
+    server.calls.clear()
+    await apply_config(member, "", gate="open")
+    assert server.calls == [], "nothing changed"
 
 
-async def test_a_standby_goes_on_while_a_reader_does_not_end() -> None:
-    one = instance(Server(stays=1), "r1")
-    one.server_role = "standby"
-    await apply_config(one, "", gate="open")
-    assert one.gate.closed_by == "r1"
+async def test_standby_continues_despite_lingering_reader() -> None:
+    member = instance(Server(failures=1), "r1")
+    member.server_role = "standby"
+    await apply_config(member, "", gate="open")
+    assert member.gate.closed_by == "r1"
 
 
-async def test_what_failed_is_done_again() -> None:
-    server = Server(stays=1)
-    one = instance(server)
-    await apply_config(one, "", gate="open")
-    one.config = instance(server, "r1").config
+async def test_gate_reopens_after_partly_failed_closure() -> None:
+    server = Server(failures=1)
+    member = instance(server)
+    await apply_config(member, "", gate="open")
+    member.config = instance(server, "r1").config
     with pytest.raises(Unavailable):
-        await apply_config(one, "", gate="open")
-    one.config = instance(server).config
-    await apply_config(one, "", gate="open")
-    assert (server.did[-1], one.gate.closed_by) == ("open", ""), "it is taken for open although it was closed"
+        await apply_config(member, "", gate="open")
+    member.config = instance(server).config
+    await apply_config(member, "", gate="open")
+    assert (server.calls[-1], member.gate.closed_by) == ("open", ""), "the gate was left closed"
 
 
-async def test_a_door_that_is_shut_anyhow_stays_as_it_is() -> None:
+async def test_gate_that_holds_clients_is_left_unchanged() -> None:
     server = Server()
-    one = instance(server, "r1")
-    await apply_config(one, "", gate="waits")
-    assert (server.did, one.gate.closed_by) == (["waits"], "")
-    await apply_config(one, "", gate="open")
-    assert (server.did, one.gate.closed_by) == (["waits", "closed", "send away"], "r1")
+    member = instance(server, "r1")
+    await apply_config(member, "", gate="waits")
+    assert (server.calls, member.gate.closed_by) == (["waits"], "")
+    await apply_config(member, "", gate="open")
+    assert (server.calls, member.gate.closed_by) == (["waits", "closed", "disconnect"], "r1")
 
 
-async def test_it_opens_when_the_restore_is_over() -> None:
+async def test_gate_opens_after_restore() -> None:
     server = Server()
-    one = instance(server, "r1")
-    await apply_config(one, "", gate="open")
-    one.config = instance(server).config
-    await apply_config(one, "", gate="open")
-    assert (server.did[-1], one.gate.closed_by) == ("open", "")
+    member = instance(server, "r1")
+    await apply_config(member, "", gate="open")
+    member.config = instance(server).config
+    await apply_config(member, "", gate="open")
+    assert (server.calls[-1], member.gate.closed_by) == ("open", "")

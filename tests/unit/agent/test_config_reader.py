@@ -1,4 +1,4 @@
-"""Whoever is elected goes by the configuration of now, not by what a dead watch told last."""
+"""An election winner reads the current configuration, because its watch may be stale."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ def manifest(version: int, **more: Any) -> dict[str, Any]:
 
 
 class World:
-    """`during` is told by the watch while the API server answers with `answer`; the first `fails` calls get none."""
+    """A fake API server. It fails `fails` times, then returns `answer` while the watch delivers `during`."""
 
     def __init__(self, answer: dict[str, Any], during: dict[str, Any] | None = None, fails: int = 0) -> None:
         self.answer = answer
@@ -49,20 +49,20 @@ class World:
         return self.answer
 
 
-async def test_what_the_watch_did_not_tell_is_asked_for() -> None:
+async def test_fetch_finds_change_missed_by_watch() -> None:
     world = World(manifest(2, closed_by="r1"), fails=1)
     assert world.instance.config.closed_by == ""
     await config_reader.fetch_config(world.instance)
     assert world.instance.config.closed_by == "r1"
 
 
-async def test_an_answer_that_was_overtaken_by_the_watch_is_old() -> None:
+async def test_newer_watch_event_wins_over_fetched_config() -> None:
     world = World(manifest(2), during=manifest(3, closed_by="r1"))
     await config_reader.fetch_config(world.instance)
     assert world.instance.config.closed_by == "r1"
 
 
-async def test_who_does_not_lead_any_more_stops_asking() -> None:
+async def test_deposed_primary_stops_fetching() -> None:
     world = World(manifest(2, closed_by="r1"), fails=10**9)
     world.instance.is_holder = False
     await config_reader.fetch_config(world.instance)

@@ -24,7 +24,7 @@ console.log("last")
 """
 
 
-def test_lines_that_find_no_room_are_lost_and_counted() -> None:
+def test_lines_are_dropped_and_counted_when_pipe_is_full() -> None:
     reader, writer = os.pipe()
     report, reported = os.pipe()
     process = subprocess.Popen(
@@ -36,7 +36,7 @@ def test_lines_that_find_no_room_are_lost_and_counted() -> None:
     )
     os.close(writer)
     os.close(reported)
-    lost, seconds = os.read(report, 100).split()  # arrives although nobody has read a line yet
+    lost, seconds = os.read(report, 100).split()  # arrives before any log line has been read
     assert int(lost) > 1000
     assert float(seconds) < 5
     with os.fdopen(reader) as lines:

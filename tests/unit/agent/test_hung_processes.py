@@ -1,4 +1,4 @@
-"""Processes beside PostgreSQL that say nothing, and what one that was started again finds."""
+"""Detection of hung helper processes, and clean-up after an agent restart."""
 
 from __future__ import annotations
 
@@ -14,32 +14,32 @@ from matriarch.agent.supervisor.processes import ManagedProcess
 
 
 def agent() -> ManagedProcess:
-    made = ManagedProcess("agent", longest_pause=SECOND, silence=30 * SECOND)
-    made.started(7, 0)
-    made.sign_of_life(100 * SECOND)
-    return made
+    process = ManagedProcess("agent", longest_pause=SECOND, silence=30 * SECOND)
+    process.started(7, 0)
+    process.sign_of_life(100 * SECOND)
+    return process
 
 
 def test_an_agent_has_less_time_once_postgresql_has_ended() -> None:
-    """Its heartbeat goes on, so that nobody else begins."""
+    """The hung agent's heartbeat continues, which prevents an election."""
     hung = agent()
     hung.expected(111 * SECOND)
     assert not hung.hangs(110 * SECOND)
     assert hung.hangs(111 * SECOND)
-    well = agent()
-    well.expected(111 * SECOND)
-    well.sign_of_life(105 * SECOND)
-    assert not well.hangs(134 * SECOND)
+    healthy = agent()
+    healthy.expected(111 * SECOND)
+    healthy.sign_of_life(105 * SECOND)
+    assert not healthy.hangs(134 * SECOND)
 
 
-def test_one_that_has_only_begun_keeps_the_time_for_it() -> None:
-    made = ManagedProcess("agent", longest_pause=SECOND, silence=30 * SECOND)
-    made.started(7, 100 * SECOND)
-    made.expected(111 * SECOND)
-    assert not made.hangs(129 * SECOND)
+def test_new_agent_keeps_its_startup_allowance() -> None:
+    process = ManagedProcess("agent", longest_pause=SECOND, silence=30 * SECOND)
+    process.started(7, 100 * SECOND)
+    process.expected(111 * SECOND)
+    assert not process.hangs(129 * SECOND)
 
 
-def test_an_agent_that_does_not_read_is_told_as_soon_as_it_does() -> None:
+def test_notification_stays_pending_while_agent_is_not_reading() -> None:
     heartbeat: Any = SimpleNamespace(_agent=SimpleNamespace(idle=False), _detector=SimpleNamespace(changed=False))
     Heartbeat._notify_agent(heartbeat, 5)
     assert heartbeat._detector.changed
@@ -66,10 +66,8 @@ class Supervisor:
     ("armed", "ends", "calls"),
     [(True, True, ["end", "disarm"]), (True, False, ["end"]), (False, True, [])],
 )
-async def test_a_deadline_of_a_postgresql_that_ended_counts_no_more(
-    *, armed: bool, ends: bool, calls: list[str]
-) -> None:
-    """Else it would end the recovery that follows. As long as anything of it is left, it counts."""
+async def test_deadline_is_disarmed_once_postgresql_has_exited(*, armed: bool, ends: bool, calls: list[str]) -> None:
+    """The deadline would kill the recovery that follows. It stays armed while any old process remains."""
     supervisor: Any = Supervisor(armed=armed, ends=ends)
     await forget_deadline(supervisor)
     assert supervisor.calls == calls

@@ -1,4 +1,4 @@
-"""What an instance takes from a look at PostgreSQL, and what it may do by a copy of the Lease."""
+"""How an instance derives its role from polling PostgreSQL, and what a cached Lease allows it to do."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ LEASE = LeaseState(3, ME, "orders-1", mode="alone", system_identifier="7")
 
 
 def instance(server: Any) -> Instance:
-    made = Instance(
+    member = Instance(
         SimpleNamespace(instance="orders-1", cluster="orders", namespace="prod"),  # type: ignore[arg-type]
         SimpleNamespace(),  # type: ignore[arg-type]
         SimpleNamespace(),  # type: ignore[arg-type]
@@ -31,13 +31,13 @@ def instance(server: Any) -> Instance:
         SimpleNamespace(),  # type: ignore[arg-type]
         SimpleNamespace(),  # type: ignore[arg-type]
     )
-    made.leases.state = LEASE
-    made.leases.fresh = True
-    return made
+    member.leases.state = LEASE
+    member.leases.fresh = True
+    return member
 
 
 @pytest.mark.parametrize(
-    ("was", "in_recovery", "leads", "is_now"),
+    ("before", "in_recovery", "is_primary", "after"),
     [
         ("starting", True, False, "standby"),
         ("starting", False, True, "primary"),
@@ -48,44 +48,44 @@ def instance(server: Any) -> Instance:
         ("stopped", True, False, "stopped"),
     ],
 )
-async def test_the_role_by_a_look(was: str, in_recovery: bool, leads: bool, is_now: str) -> None:
+async def test_poll_updates_server_role(before: str, in_recovery: bool, is_primary: bool, after: str) -> None:
     status = SimpleNamespace(in_recovery=in_recovery, system_identifier="7")
 
-    async def look(**_: object) -> Any:
+    async def poll(**_: object) -> Any:
         return status
 
-    made = instance(FakeServer(status=look, is_primary=leads))
-    made.server_role = was  # type: ignore[assignment]
-    assert await made.poll_postgres() is status
-    assert made.server_role == is_now
+    member = instance(FakeServer(status=poll, is_primary=is_primary))
+    member.server_role = before  # type: ignore[assignment]
+    assert await member.poll_postgres() is status
+    assert member.server_role == after
 
 
-def test_nothing_is_thrown_away_by_a_lease_that_may_be_old() -> None:
-    made = instance(FakeServer())
-    assert made.data_discard_blocker(LEASE) == ""
-    made.leases.fresh = False
-    assert "has not been read" in made.data_discard_blocker(LEASE)
-    made.leases.fresh = True
-    made.heartbeat.view = FakeInstance(peers=(SimpleNamespace(epoch=4, promised=4),))  # type: ignore[misc,assignment]
-    assert "reports epoch 4" in made.data_discard_blocker(LEASE)
-    made.leases.state = newer = replace(LEASE, epoch=4)
-    assert "has changed" in made.data_discard_blocker(LEASE), "it was read while something was decided by the copy"
-    assert made.data_discard_blocker(newer) == ""
+def test_possibly_stale_lease_blocks_discarding_data() -> None:
+    member = instance(FakeServer())
+    assert member.data_discard_blocker(LEASE) == ""
+    member.leases.fresh = False
+    assert "has not been read" in member.data_discard_blocker(LEASE)
+    member.leases.fresh = True
+    member.heartbeat.view = FakeInstance(peers=(SimpleNamespace(epoch=4, promised=4),))  # type: ignore[misc,assignment]
+    assert "reports epoch 4" in member.data_discard_blocker(LEASE)
+    member.leases.state = newer = replace(LEASE, epoch=4)
+    assert "has changed" in member.data_discard_blocker(LEASE), "the Lease changed during the decision"
+    assert member.data_discard_blocker(newer) == ""
 
 
 @pytest.mark.parametrize(
-    ("wish", "votes", "copies", "feedback"),
+    ("overrides", "votes", "copies", "feedback"),
     [
         ({}, False, True, True),
         ({"cascading": {"orders-1": ""}}, False, False, True),
         ({"delays": {"orders-1": 3600}}, False, False, False),
-        pytest.param({"delays": {"orders-1": 3600}}, True, True, True, id="it may be elected until it votes no more"),
+        pytest.param({"delays": {"orders-1": 3600}}, True, True, True, id="electable while still a voter"),
     ],
 )
-def test_a_replica_that_is_late_holds_up_no_vacuum(
-    wish: dict[str, Any], votes: bool, copies: bool, feedback: bool
+def test_delayed_replica_does_not_hold_back_vacuum(
+    overrides: dict[str, Any], votes: bool, copies: bool, feedback: bool
 ) -> None:
-    made = instance(FakeServer())
-    made.me, made.config = ME, ClusterConfig(1, ("orders-1",), 0, required=False, **wish)
-    made.leases.state = replace(LEASE, voters=(ME,) if votes else ())
-    assert (made.copies_slots, made.sends_feedback) == (copies, feedback)
+    member = instance(FakeServer())
+    member.me, member.config = ME, ClusterConfig(1, ("orders-1",), 0, required=False, **overrides)
+    member.leases.state = replace(LEASE, voters=(ME,) if votes else ())
+    assert (member.copies_slots, member.sends_feedback) == (copies, feedback)

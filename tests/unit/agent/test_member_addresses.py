@@ -1,4 +1,7 @@
-"""Where a member was stays known while its EndpointSlice is away: streams from nowhere are cut, and beats end."""
+"""A member's address is kept while its EndpointSlice is missing.
+
+Otherwise its stream would be terminated as foreign, and heartbeats to it would stop.
+"""
 
 from __future__ import annotations
 
@@ -12,7 +15,7 @@ from matriarch.agent.watches import watch_slices
 from tests.unit.support.agent_fakes import FakeInstance
 
 
-def of(name: str, *addresses: str) -> dict[str, Any]:
+def endpoint_slice(name: str, *addresses: str) -> dict[str, Any]:
     metadata = {"name": name, "labels": {"matriarch.dev/instance": name}}
     return {"metadata": metadata, "endpoints": [{"addresses": [a]} for a in addresses]}
 
@@ -20,18 +23,26 @@ def of(name: str, *addresses: str) -> dict[str, Any]:
 @pytest.mark.parametrize(
     ("events", "known"),
     [
-        pytest.param([("DELETED", of("orders-2", "2"))], {"orders-2": "2", "orders-3": "3"}, id="deleted by hand"),
         pytest.param(
-            [("DELETED", of("orders-2", "2")), ("ADDED", of("orders-2")), ("MODIFIED", of("orders-2", "22"))],
+            [("DELETED", endpoint_slice("orders-2", "2"))], {"orders-2": "2", "orders-3": "3"}, id="deleted by hand"
+        ),
+        pytest.param(
+            [
+                ("DELETED", endpoint_slice("orders-2", "2")),
+                ("ADDED", endpoint_slice("orders-2")),
+                ("MODIFIED", endpoint_slice("orders-2", "22")),
+            ],
             {"orders-2": "22", "orders-3": "3"},
             id="made again, and filled by its Pod",
         ),
-        pytest.param([("DELETED", of("orders-3", "3"))], {"orders-2": "2"}, id="the instance was removed"),
+        pytest.param([("DELETED", endpoint_slice("orders-3", "3"))], {"orders-2": "2"}, id="the instance was removed"),
     ],
 )
-async def test_an_address_goes_with_its_member(events: list[tuple[str, dict[str, Any]]], known: dict[str, str]) -> None:
+async def test_address_is_forgotten_only_when_member_is_removed(
+    events: list[tuple[str, dict[str, Any]]], known: dict[str, str]
+) -> None:
     async def watch(*_: object, **__: object) -> AsyncIterator[tuple[str, dict[str, Any]]]:
-        for event in [("ADDED", of("orders-2", "2")), ("ADDED", of("orders-3", "3")), *events]:
+        for event in [("ADDED", endpoint_slice("orders-2", "2")), ("ADDED", endpoint_slice("orders-3", "3")), *events]:
             yield event
 
     async def sync_beats() -> None: ...

@@ -1,4 +1,4 @@
-"""What a member said is durable, never lowered, and never guessed."""
+"""A member's recorded epochs are durable, never decrease, and are never guessed."""
 
 from __future__ import annotations
 
@@ -18,10 +18,10 @@ def files(tmp_path: Path) -> MemberFiles:
     return MemberFiles(tmp_path / "member")
 
 
-@pytest.mark.parametrize("word", ["promise", "fenced"])
-def test_an_epoch_is_remembered_and_only_grows(files: MemberFiles, word: str) -> None:
-    read = getattr(files, word)
-    write = getattr(files, f"write_{word}")
+@pytest.mark.parametrize("kind", ["promise", "fenced"])
+def test_an_epoch_is_remembered_and_only_grows(files: MemberFiles, kind: str) -> None:
+    read = getattr(files, kind)
+    write = getattr(files, f"write_{kind}")
     assert read() == 0
     write(3)
     write(3)
@@ -29,12 +29,12 @@ def test_an_epoch_is_remembered_and_only_grows(files: MemberFiles, word: str) ->
     with pytest.raises(Refused, match="epoch 7 already is"):
         write(6)
     assert read() == 7
-    assert getattr(MemberFiles(files.folder), word)() == 7
-    assert json.loads((files.folder / f"{word}.json").read_text()) == {"epoch": 7}
+    assert getattr(MemberFiles(files.folder), kind)() == 7
+    assert json.loads((files.folder / f"{kind}.json").read_text()) == {"epoch": 7}
 
 
 @pytest.mark.parametrize("text", ["", "{", "[]", '{"epoch": "3"}', '{"epoch": -1}', '{"epoch": true}', "{}"])
-def test_a_promise_that_cannot_be_read_is_not_no_promise(files: MemberFiles, text: str) -> None:
+def test_unreadable_promise_is_an_error(files: MemberFiles, text: str) -> None:
     (files.folder / "promise.json").write_text(text)
     with pytest.raises(Corrupt, match=r"promise\.json"):
         files.promise()
@@ -42,7 +42,7 @@ def test_a_promise_that_cannot_be_read_is_not_no_promise(files: MemberFiles, tex
         files.write_promise(9)
 
 
-def test_an_incarnation_lasts_until_the_claim_is_another(files: MemberFiles) -> None:
+def test_incarnation_changes_with_the_claim(files: MemberFiles) -> None:
     assert files.incarnation() is None
     first = files.ensure_incarnation("claim-1")
     assert files.ensure_incarnation("claim-1") == first
@@ -67,12 +67,12 @@ def test_copies_of_lease_and_config(files: MemberFiles, monkeypatch: pytest.Monk
     files.write_config({"cluster": "orders"})
     assert files.lease() == {"spec": {"holderIdentity": "orders-1"}}
     assert files.config() == {"cluster": "orders"}
-    monkeypatch.setattr(os, "fsync", lambda _: pytest.fail("the disk was asked for nothing"))
+    monkeypatch.setattr(os, "fsync", lambda _: pytest.fail("unchanged content was written again"))
     files.write_lease({"spec": {"holderIdentity": "orders-1"}})
 
 
 @pytest.mark.parametrize("step", ["fsync", "replace"])
-def test_interrupted_anywhere_the_old_content_is_whole(
+def test_interrupted_write_leaves_old_content_intact(
     files: MemberFiles, monkeypatch: pytest.MonkeyPatch, step: str
 ) -> None:
     files.write_promise(3)
@@ -88,13 +88,11 @@ def test_interrupted_anywhere_the_old_content_is_whole(
         with pytest.raises(KeyboardInterrupt):
             files.write_promise(4)
     assert MemberFiles(files.folder).promise() == 3
-    files.write_promise(5)  # what the crash left behind is in nobody's way
+    files.write_promise(5)  # the leftover temporary file does no harm
     assert files.promise() == 5
 
 
-def test_content_reaches_the_disk_before_its_name_and_the_name_before_the_answer(
-    files: MemberFiles, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_write_syncs_file_then_renames_then_syncs_folder(files: MemberFiles, monkeypatch: pytest.MonkeyPatch) -> None:
     steps: list[str] = []
     fsync = os.fsync
     replace = Path.replace
@@ -113,16 +111,16 @@ def test_content_reaches_the_disk_before_its_name_and_the_name_before_the_answer
     assert steps == ["file", "rename", "folder"]
 
 
-def test_a_hung_write_never_takes_a_later_promise_back(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_hung_write_never_overwrites_later_promise(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     files = MemberFiles(tmp_path / "member")
     hung = threading.Event()
-    goes_on = threading.Event()
+    resume = threading.Event()
     write = MemberFiles._write
 
     def slow(self: MemberFiles, name: str, content: dict[str, object]) -> None:
-        if content["epoch"] == 5:  # the disk hangs between the look at the known promise and the write
+        if content["epoch"] == 5:  # the disk hangs between reading the old promise and writing the new one
             hung.set()
-            goes_on.wait(5)
+            resume.wait(5)
         write(self, name, content)
 
     monkeypatch.setattr(MemberFiles, "_write", slow)
@@ -131,8 +129,8 @@ def test_a_hung_write_never_takes_a_later_promise_back(tmp_path: Path, monkeypat
     assert hung.wait(5)
     later = threading.Thread(target=files.write_promise, args=(7,))
     later.start()
-    later.join(0.2)  # it waits for the first one; without that it would be through by now
-    goes_on.set()
+    later.join(0.2)  # long enough to finish if it did not wait for the first write
+    resume.set()
     first.join(5)
     later.join(5)
     assert files.promise() == 7

@@ -16,7 +16,7 @@ async def logins():
 
 @pytest.fixture
 async def connector(logins):
-    """Its first login is overdue."""
+    """Return a connector whose first login is overdue."""
     connector = PrimaryConnector(Mock(side_effect=logins))
     with pytest.raises(Unavailable):
         await connector.connect(0)

@@ -1,4 +1,4 @@
-"""What the kubelet is told, by a client that speaks as it does."""
+"""The HTTP responses to the kubelet's probes."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ def port() -> int:
         return int(free.getsockname()[1])
 
 
-async def test_good_and_bad_and_unknown(port: int) -> None:
+async def test_status_codes_for_healthy_unhealthy_and_unknown_probes(port: int) -> None:
     ready = [True]
     probes = Probes({"/readyz": lambda: (ready[0], "Grüße"), "/livez": lambda: (True, "ok")}, port)
     try:
@@ -38,7 +38,7 @@ async def test_good_and_bad_and_unknown(port: int) -> None:
         probes.close()
 
 
-async def test_who_says_nothing_holds_up_nobody(port: int) -> None:
+async def test_idle_connections_do_not_block_probes(port: int) -> None:
     probes = Probes({"/readyz": lambda: (True, "")}, port)
     try:
         silent = [await asyncio.open_connection("127.0.0.1", port) for _ in range(3)]

@@ -1,4 +1,4 @@
-"""On whom a drain may count: its budget goes by ready Pods, and not every replica that follows can lead."""
+"""Disruption budgets count ready Pods, so a replica that should vote is ready only once it does."""
 
 from __future__ import annotations
 
@@ -28,10 +28,10 @@ NOW = datetime(2026, 1, 1, tzinfo=UTC)
 @pytest.mark.parametrize(
     ("lease", "config", "counted"),
     [
-        pytest.param(ALONE, TWO, False, id="it catches up, and the primary goes on alone"),
+        pytest.param(ALONE, TWO, False, id="catching up while the primary is alone"),
         pytest.param(replace(QUORUM, voters=(B,)), TWO, True, id="it votes"),
         pytest.param(replace(QUORUM, voters=(C,)), THREE, False, id="it catches up, and another votes"),
-        pytest.param(ALONE, replace(TWO, instances=("orders-1",), number=0), True, id="one instance is wanted"),
+        pytest.param(ALONE, replace(TWO, instances=("orders-1",), number=0), True, id="spec has one instance"),
         pytest.param(replace(ASYNC, voters=(C,)), THREE, True, id="async: no commit waits for it"),
         pytest.param(ALONE, replace(THREE, number=0, asynchronous=True), True, id="async before the first candidate"),
         pytest.param(replace(ALONE, mode="follow"), THREE, True, id="a replica cluster has no voters"),
@@ -48,7 +48,7 @@ def test_a_replica_counts_when_it_votes(lease: LeaseState | None, config: Cluste
     assert is_counted(instance) == counted
 
 
-def test_its_probe_says_so_while_its_status_stays() -> None:
+def test_catching_up_fails_probe_but_keeps_ready_status() -> None:
     api = object.__new__(Api)
     api._instance = instance = FakeInstance(  # type: ignore[assignment]
         lease=ALONE,
@@ -67,7 +67,7 @@ def test_its_probe_says_so_while_its_status_stays() -> None:
         gate=GateState(reason=""),
     )
     assert api._ready() == (False, "the replica is catching up and is not a voter yet")
-    assert is_ready(instance), "readers are led to it"  # type: ignore[arg-type]
+    assert is_ready(instance), "it still serves reads"  # type: ignore[arg-type]
     instance.lease = replace(QUORUM, voters=(B,))  # type: ignore[misc]
     assert api._ready()[0]
 
@@ -84,15 +84,15 @@ def pod(ready: str, probe: bool) -> dict[str, Any]:
     }
 
 
-def test_the_operator_goes_by_what_its_agent_says() -> None:
-    """It serves readers, and is neither given up nor said to be missing because it catches up for long."""
+def test_operator_uses_readiness_reported_by_agent() -> None:
+    """A replica that takes long to catch up still serves reads, and is neither replaced nor reported missing."""
     agent = Agent(role="replica", state="running", ready=True)
     assert facts.pod(pod("True", probe=True)).ready
     assert facts.pod(pod("False", probe=False), agent).ready
     assert not facts.pod(pod("False", probe=False)).ready
     assert not facts.pod(pod("False", probe=False), replace(agent, ready=False)).ready
     assert not facts.pod(pod("False", probe=True), agent).ready, "its node is lost"
-    assert facts.pod(pod("False", probe=False), agent).ready_changed is None, "the hour is its copy's"
+    assert facts.pod(pod("False", probe=False), agent).ready_changed is None, "the hour was spent cloning"
     found = Instance("orders-2", "new", facts.pod(pod("False", probe=False), agent), None, agent)
     assert (
         rollout.replace_broken_pods(ClusterSnapshot(DesiredCluster("orders", ("orders-1", "orders-2")), (found,)), NOW)

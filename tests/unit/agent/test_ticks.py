@@ -1,4 +1,4 @@
-"""The turns that the agent's looks share, and how long a candidate waits between two."""
+"""The shared ticks of the agent's polling loops, and a candidate's delay between checks."""
 
 from __future__ import annotations
 
@@ -13,12 +13,12 @@ from matriarch.agent.ticks import TICK_INTERVAL, next_tick, until_tick
 from matriarch.decide.ha.election import VoteResponse
 
 
-@given(now=st.floats(0, 1e7), turns=st.integers(1, 10))
-def test_the_next_turn_is_a_whole_multiple_and_never_at_once(now: float, turns: int) -> None:
-    left = until_tick(now, turns)
-    assert TICK_INTERVAL / 10 <= left <= turns * TICK_INTERVAL + TICK_INTERVAL / 10
-    assert (now + left) / (turns * TICK_INTERVAL) == pytest.approx(
-        round((now + left) / (turns * TICK_INTERVAL)), abs=1e-6
+@given(now=st.floats(0, 1e7), intervals=st.integers(1, 10))
+def test_next_tick_is_aligned_and_never_immediate(now: float, intervals: int) -> None:
+    left = until_tick(now, intervals)
+    assert TICK_INTERVAL / 10 <= left <= intervals * TICK_INTERVAL + TICK_INTERVAL / 10
+    assert (now + left) / (intervals * TICK_INTERVAL) == pytest.approx(
+        round((now + left) / (intervals * TICK_INTERVAL)), abs=1e-6
     )
 
 
@@ -32,25 +32,25 @@ async def test_tasks_that_begin_at_different_times_wake_together() -> None:
     loop = asyncio.get_running_loop()
     woken = []
 
-    async def one(after: float) -> None:
+    async def wait_for_tick(after: float) -> None:
         await asyncio.sleep(after)
         await next_tick(5)
         woken.append(round(loop.time() / (5 * TICK_INTERVAL), 1))
 
     await next_tick(5)
-    await asyncio.gather(one(0.0), one(0.05), one(0.11))
+    await asyncio.gather(wait_for_tick(0.0), wait_for_tick(0.05), wait_for_tick(0.11))
     assert len(set(woken)) == 1
 
 
 @pytest.mark.parametrize(
     ("wait", "leads", "seconds"),
     [
-        pytest.param(None, False, TICK_INTERVAL, id="nothing is known of how long: soon"),
+        pytest.param(None, False, TICK_INTERVAL, id="unknown wait: next tick"),
         pytest.param(250_000_000, False, 0.25, id="a beat is due in 250 ms"),
         pytest.param(-5, False, TICK_INTERVAL, id="overdue"),
-        pytest.param(3_000_000_000, False, 0.5, id="a promise to another for 3 s: still looks twice a second"),
+        pytest.param(3_000_000_000, False, 0.5, id="promised to another for 3 s: still checks twice a second"),
         pytest.param(None, True, 0.5, id="leads"),
     ],
 )
-def test_how_soon_a_candidate_looks_again(wait: int | None, leads: bool, seconds: float) -> None:
+def test_candidate_check_delay(wait: int | None, leads: bool, seconds: float) -> None:
     assert next_check_delay(VoteResponse(yes=False, why="", wait=wait), leads=leads) == seconds

@@ -1,4 +1,4 @@
-"""The Python twins of the rules: the controller says what the API server says, word for word."""
+"""The Python twins of the CEL rules return exactly the API server's messages."""
 
 from __future__ import annotations
 
@@ -23,13 +23,13 @@ MODELS: dict[str, type[Resource]] = {m.__name__: m for m in KINDS}
 
 
 @pytest.mark.parametrize("case", [b for b in BAD if b.twin], ids=lambda b: b.what)
-def test_a_bad_spec_is_refused_in_the_api_servers_words(case: Bad) -> None:
+def test_invalid_spec_is_refused_with_api_server_message(case: Bad) -> None:
     found = refusals(MODELS[case.kind].model_validate(manifest(case.kind, case.change, case.name)))
     assert found == [f"{case.field}: {case.message}"]
 
 
 @pytest.mark.parametrize(("what", "kind", "change"), GOOD, ids=lambda v: v if isinstance(v, str) else "")
-def test_a_good_spec_is_not(what: str, kind: str, change: dict[str, Any]) -> None:
+def test_valid_spec_is_accepted(what: str, kind: str, change: dict[str, Any]) -> None:
     del what
     assert refusals(MODELS[kind].model_validate(manifest(kind, change))) == []
 
@@ -95,7 +95,7 @@ def test_quantities(text: str, value: object) -> None:
 
 
 @pytest.mark.parametrize("text", ["", "10GB", "Gi", "1..5", "-1", "1 Gi", "ten", "1Gi\n"])
-def test_what_is_no_quantity(text: str) -> None:
+def test_invalid_quantity_is_rejected(text: str) -> None:
     with pytest.raises(ValueError, match="is not a quantity"):
         quantity(text)
 

@@ -25,7 +25,7 @@ def matriarch(*arguments: str, **environment: str) -> subprocess.CompletedProces
 
 
 class Kubernetes:
-    """Where every wish is complete, or has failed, at once."""
+    """A fake API in which every resource completes or fails immediately."""
 
     def __init__(self, verdict: str = "Complete") -> None:
         self.verdict = verdict

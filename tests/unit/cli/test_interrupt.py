@@ -1,4 +1,4 @@
-"""Ctrl-C lets a command tidy up; a second one ends it although that hangs."""
+"""Ctrl-C lets a command clean up. A second Ctrl-C ends it even if the clean-up hangs."""
 
 from __future__ import annotations
 
@@ -27,12 +27,12 @@ terminal.run(work())
 """
 
 
-@pytest.mark.parametrize(("again", "said"), [(False, "no partial results"), (True, "without cleaning up")])
-def test_it_says_what_is_left(again: bool, said: str) -> None:
+@pytest.mark.parametrize(("again", "message"), [(False, "no partial results"), (True, "without cleaning up")])
+def test_interrupt_reports_whether_cleanup_finished(again: bool, message: str) -> None:
     env = {**os.environ, "PYTHONPATH": str(PROJECT / "operator")}
     pipe = subprocess.PIPE
-    words = [sys.executable, "-c", COMMAND]
-    with subprocess.Popen(words, env=env, stdin=pipe, stdout=pipe, stderr=pipe, text=True) as command:
+    argv = [sys.executable, "-c", COMMAND]
+    with subprocess.Popen(argv, env=env, stdin=pipe, stdout=pipe, stderr=pipe, text=True) as command:
         try:
             assert command.stdout.readline() == "works\n"
             command.send_signal(signal.SIGINT)
@@ -42,6 +42,6 @@ def test_it_says_what_is_left(again: bool, said: str) -> None:
             else:
                 command.stdin.close()
             assert command.wait(60) == 130
-            assert said in command.stderr.read()
+            assert message in command.stderr.read()
         finally:
             command.kill()

@@ -1,4 +1,4 @@
-"""The command line: what it shows of a status, what it refuses, and that a store on a disk can be listed by it."""
+"""The command line: usage errors, status rendering, and listing of local stores."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ NOW = datetime(2026, 11, 23, 9, 0, tzinfo=UTC)
 
 
 @pytest.mark.parametrize(
-    ("arguments", "code", "says"),
+    ("arguments", "code", "message"),
     [
         pytest.param(("backup",), Exit.USAGE, "Specify what to back up", id="nothing to back up"),
         pytest.param(("backup", "--url", "postgresql://x"), Exit.USAGE, "--url and --store", id="no store"),
@@ -52,7 +52,7 @@ NOW = datetime(2026, 11, 23, 9, 0, tzinfo=UTC)
             ("restore", "a", "--from", "b", "--as", "c", "--skip-safety-backup"),
             Exit.USAGE,
             "--in-place",
-            id="no safety backup of what is new",
+            id="skip safety backup for new cluster",
         ),
         pytest.param(
             ("restore", "a", "--from", "b", "--as", "c", "--application", "app=a"), Exit.USAGE, "--in-place", id="new"
@@ -61,12 +61,17 @@ NOW = datetime(2026, 11, 23, 9, 0, tzinfo=UTC)
             ("restore", "a", "--from", "b", "--in-place", "--application", "app"), Exit.USAGE, "labels", id="no label"
         ),
         pytest.param(("backups", "--store", "s3://"), Exit.USAGE, "no bucket name", id="no bucket"),
-        pytest.param(("backups", "--store", "ftp://x/y"), Exit.USAGE, "not a valid store", id="no store of ours"),
+        pytest.param(("backups", "--store", "ftp://x/y"), Exit.USAGE, "not a valid store", id="unknown scheme"),
         pytest.param(("backups", "--store", "gs:///x"), Exit.USAGE, "no bucket name", id="no bucket at Google"),
         pytest.param(
-            ("backups", "--store", "gs://b/p?as-of=2026-03-01T14:05:00Z"), Exit.USAGE, "only for S3", id="no past"
+            ("backups", "--store", "gs://b/p?as-of=2026-03-01T14:05:00Z"),
+            Exit.USAGE,
+            "only for S3",
+            id="as-of outside S3",
         ),
-        pytest.param(("backups", "--store", "gs://b?x=1"), Exit.USAGE, "unsupported query", id="no such wish"),
+        pytest.param(
+            ("backups", "--store", "gs://b?x=1"), Exit.USAGE, "unsupported query", id="unknown query parameter"
+        ),
         pytest.param(("backups", "--store", "/no/such/folder"), Exit.NOT_FOUND, "does not exist", id="no folder"),
         pytest.param(("backups", "--store", ".", "-o", "yaml"), Exit.USAGE, "text or json", id="output"),
         pytest.param(
@@ -76,7 +81,10 @@ NOW = datetime(2026, 11, 23, 9, 0, tzinfo=UTC)
             ("verify", "--store", ".", "--all", "--backup", "x"), Exit.USAGE, "Omit --backup", id="all or one"
         ),
         pytest.param(
-            ("verify", "--store", ".", "--recovery", "--max-rate", "9Mi"), Exit.USAGE, "no backup data", id="no reading"
+            ("verify", "--store", ".", "--recovery", "--max-rate", "9Mi"),
+            Exit.USAGE,
+            "no backup data",
+            id="rate limit with recovery check",
         ),
         pytest.param(("expire", "--store", "/no/such/folder"), Exit.NOT_FOUND, "does not exist", id="no archive"),
         pytest.param(
@@ -86,16 +94,19 @@ NOW = datetime(2026, 11, 23, 9, 0, tzinfo=UTC)
             ("keys", "make", "--private", "/no/such/a", "--public", "/no/such/b"),
             Exit.USAGE,
             "/no/such/a",
-            id="no room",
+            id="missing key directory",
         ),
         pytest.param(
-            ("keys", "make", "--private", "a", "--public", "README.md"), Exit.USAGE, "overwritten", id="there already"
+            ("keys", "make", "--private", "a", "--public", "README.md"), Exit.USAGE, "overwritten", id="key file exists"
         ),
         pytest.param(
-            ("wal", "--store", "foo://x", "--directory", "."), Exit.USAGE, "not a valid store", id="wal of none"
+            ("wal", "--store", "foo://x", "--directory", "."), Exit.USAGE, "not a valid store", id="wal: invalid store"
         ),
         pytest.param(
-            ("wal", "--store", ".", "--directory", "/no/such"), Exit.USAGE, "not a data directory", id="wal for none"
+            ("wal", "--store", ".", "--directory", "/no/such"),
+            Exit.USAGE,
+            "not a data directory",
+            id="wal: invalid directory",
         ),
         pytest.param(("list",), Exit.DEGRADED, "no file /nonexistent", id="no Kubernetes"),
         pytest.param(("nonsense",), Exit.USAGE, "No such command", id="no command"),
@@ -105,22 +116,22 @@ NOW = datetime(2026, 11, 23, 9, 0, tzinfo=UTC)
         pytest.param(("backup", "--url", "mysql://x", "--store", "."), Exit.USAGE, "postgresql://", id="no url"),
     ],
 )
-def test_wrong_usage(arguments: tuple[str, ...], code: Exit, says: str) -> None:
+def test_wrong_usage(arguments: tuple[str, ...], code: Exit, message: str) -> None:
     done = matriarch(*arguments)
     assert (done.returncode, done.stdout) == (code, "")
-    assert says in done.stderr
+    assert message in done.stderr
     assert "Traceback" not in done.stderr
 
 
 @pytest.mark.parametrize("text", ["1Mi", "20Mi", "2000k", "3M", "1G", "2Gi", "1.5Gi", "1e10", "1048576"])
-def test_a_limit_is_read_as_the_api_server_reads_it(text: str) -> None:
+def test_rate_limit_is_parsed_as_kubernetes_quantity(text: str) -> None:
     assert parse_rate(text) == quantity(text)
 
 
-def test_an_empty_folder_and_a_key_that_is_none(tmp_path: Path) -> None:
+def test_empty_store_and_invalid_key(tmp_path: Path) -> None:
     done = matriarch("backups", "--store", str(tmp_path), "-o", "json")
     assert (done.returncode, json.loads(done.stdout)) == (0, {"backups": [], "damaged": []})
-    assert list(tmp_path.iterdir()) == []  # looking leaves nothing
+    assert list(tmp_path.iterdir()) == []  # listing creates no files
     done = matriarch("backups", "--store", str(tmp_path), BACKUP_ENCRYPTION_KEY="x25519-private:hunter2")
     assert done.returncode == Exit.USAGE
     assert "hunter2" not in done.stderr
@@ -130,16 +141,16 @@ def test_an_empty_folder_and_a_key_that_is_none(tmp_path: Path) -> None:
     assert done.returncode == Exit.USAGE
 
 
-def test_half_a_pair_of_keys_is_not_left(tmp_path: Path) -> None:
+def test_failed_key_generation_leaves_no_files(tmp_path: Path) -> None:
     done = matriarch("keys", "make", "--private", f"{tmp_path}/a", "--public", f"{tmp_path}/none/b")
     assert (done.returncode, list(tmp_path.iterdir())) == (Exit.USAGE, [])
 
 
-def test_wal_is_offered_only_where_it_can_be_had(tmp_path: Path) -> None:
+def test_wal_command_without_credentials_does_not_suggest_starting_postgresql(tmp_path: Path) -> None:
     (tmp_path / "global").mkdir()
     (tmp_path / "global/pg_control").write_bytes(b"\1" * 512)
-    nobody = {"HOME": str(tmp_path), "AWS_EC2_METADATA_DISABLED": "true"}
-    done = matriarch("wal", "--store", "s3://bucket/prefix", "--directory", str(tmp_path), **nobody)
+    no_credentials = {"HOME": str(tmp_path), "AWS_EC2_METADATA_DISABLED": "true"}
+    done = matriarch("wal", "--store", "s3://bucket/prefix", "--directory", str(tmp_path), **no_credentials)
     assert done.returncode == Exit.DEGRADED
     assert "no credentials" in done.stderr
     assert "start PostgreSQL" not in done.stderr
@@ -186,7 +197,7 @@ def test_ago(age: timedelta, text: str) -> None:
     assert terminal.ago("-", NOW) == "-"
 
 
-def test_tables_show_no_control_signs() -> None:
+def test_tables_replace_control_characters() -> None:
     assert terminal.table(("A", "B"), [("x", "\x1b[31mred\n"), ("longer", "y")]) == (
         "A       B\nx       ?[31mred?\nlonger  y"
     )
@@ -257,7 +268,7 @@ def test_the_status_of_a_healthy_cluster() -> None:
     ]
 
 
-def test_the_status_of_one_that_needs_somebody() -> None:
+def test_status_of_stalled_cluster() -> None:
     obj = cluster(
         {"type": "Ready", "status": "False", "reason": "NoQuorum", "message": "Two of three are gone.\x1b[2J"},
         {"type": "Stalled", "status": "True", "reason": "NoQuorum"},
@@ -271,7 +282,7 @@ def test_the_status_of_one_that_needs_somebody() -> None:
     assert "backup      NOT OK   none yet   Nothing since Friday." in text
 
 
-def test_warnings_are_shown_and_what_is_well_is_not() -> None:
+def test_only_unhealthy_conditions_are_shown_as_warnings() -> None:
     obj = cluster(
         {"type": "Ready", "status": "True", "reason": "AllInstancesReady"},
         {"type": "Available", "status": "True", "reason": "PrimaryServes"},
@@ -287,7 +298,7 @@ def test_warnings_are_shown_and_what_is_well_is_not() -> None:
     ]
 
 
-def test_backups_and_what_the_newest_one_lacks() -> None:
+def test_backup_list_shows_warnings_of_newest_complete_backup() -> None:
     def backup(name: str, phase: str, *warnings: str) -> dict[str, Any]:
         conditions = [{"type": phase, "status": "True"}]
         return {
@@ -302,7 +313,7 @@ def test_backups_and_what_the_newest_one_lacks() -> None:
     ]
 
 
-def test_a_cluster_of_which_nothing_is_known_yet() -> None:
+def test_cluster_without_status_is_shown_as_unknown() -> None:
     obj = cluster()
     del obj["status"]
     assert "NOT READY (Unknown)" in render_status(obj, NOW)
@@ -323,7 +334,7 @@ def test_help_starts_without_the_engine() -> None:
 
 
 @pytest.mark.parametrize(
-    "moment",
+    "target",
     [
         Target("latest"),
         Target("immediate"),
@@ -333,13 +344,13 @@ def test_help_starts_without_the_engine() -> None:
         Target("name", "before"),
     ],
 )
-def test_a_moment_is_one_that_the_resource_knows(moment: Target) -> None:
-    given = recovery_target(moment)
-    assert list(given) == ["to" if moment.kind in ("latest", "immediate") else moment.kind]
+def test_recovery_target_is_valid_for_the_api(target: Target) -> None:
+    given = recovery_target(target)
+    assert list(given) == ["to" if target.kind in ("latest", "immediate") else target.kind]
     assert refusals(RecoveryTarget.model_validate(given)) == []
 
 
-async def test_a_command_that_waits_outlasts_an_api_server_that_is_away(
+async def test_wait_survives_api_server_outage(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     monkeypatch.setattr(commands, "POLL_SECONDS", 0.01)
@@ -355,17 +366,17 @@ async def test_a_command_that_waits_outlasts_an_api_server_that_is_away(
             return answer
 
     assert await commands.wait_for(Kube(), restore, 20) is done  # type: ignore[arg-type]
-    assert capsys.readouterr().err.count("Connection refused") == 1, "said once"
+    assert capsys.readouterr().err.count("Connection refused") == 1, "reported once"
 
 
 @pytest.mark.parametrize(
     ("more", "line"),
     [
-        ({}, "Dumping 5 %: 1 GiB"),  # by a Job from before there was an estimate
+        ({}, "Dumping 5 %: 1 GiB"),  # older Jobs report no estimate
         ({"estimatedCompletion": "2026-03-01T14:05:30Z"}, "Dumping 5 %: 1 GiB (until about 2026-03-01 14:05 UTC)"),
     ],
 )
-def test_progress_says_until_when(more: dict[str, str], line: str) -> None:
+def test_progress_shows_estimated_completion(more: dict[str, str], line: str) -> None:
     progress = {"step": "Dumping", "percent": 5, "message": "1 GiB", **more}
     assert commands.progress_line({"status": {"progress": progress}}) == line
 
@@ -383,7 +394,7 @@ def test_progress_keeps_the_step_and_the_condition_apart(progress: dict[str, Any
     assert commands.progress_line({"status": {"progress": progress, "conditions": conditions}}) == line
 
 
-async def test_a_command_that_waits_has_an_end(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_wait_times_out(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(commands, "POLL_SECONDS", 0.01)
 
     class Kube:

@@ -1,4 +1,4 @@
-"""The command runs on macOS, too, whose Python lacks what only Linux has."""
+"""The command also runs on macOS, where Python lacks the Linux-only APIs."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ def without_linux(code: str) -> str:
     return done.stdout.strip()
 
 
-def test_kubernetes_is_called() -> None:
+def test_kubernetes_client_works_without_linux_apis() -> None:
     code = """
 from aiohttp import web
 from matriarch.cli.commands import force_promote, switchover
@@ -46,7 +46,7 @@ asyncio.run(main())
     assert without_linux(code).split() == ["x", "False", "True"]
 
 
-def test_a_server_is_connected_to() -> None:
+def test_database_session_works_without_linux_apis() -> None:
     code = """
 from unittest import mock
 import asyncpg

@@ -1,4 +1,4 @@
-"""What PostgreSQL says of a failure goes into a status; what it quotes of a row does not."""
+"""A status includes PostgreSQL's error message, but never the row data that the error quotes."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from matriarch.backup.postgresql.subprocesses import Subprocess
 from matriarch.common.cancellation import StopFlag
 from matriarch.common.error_text import safe_error_text
 
-COMPLAINS = r"""#!/bin/sh
+FAILING_TOOL = r"""#!/bin/sh
 cat >&2 <<END
 pg_restore: error: could not execute query: ERROR:  insert or update on table "t" violates a constraint
 DETAIL:  Key (who)=(an error
@@ -23,18 +23,18 @@ exit 1
 """
 
 
-def test_a_detail_of_an_error_is_not_told() -> None:
+def test_detail_of_server_error_is_omitted() -> None:
     error = asyncpg.PostgresError.new(
         {"C": "23514", "M": "new row violates\n a check", "D": "Failing row contains (Erika)."}
     )
-    assert "Erika" in str(error), "this proves nothing"
+    assert "Erika" in str(error), "the original error must contain the row data"
     assert safe_error_text(error) == "new row violates a check"
     assert safe_error_text(OSError()) == "OSError"
 
 
-def test_nor_that_of_a_tool(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_detail_of_tool_error_is_omitted(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     tool = tmp_path / "pg_restore"
-    tool.write_text(COMPLAINS)
+    tool.write_text(FAILING_TOOL)
     tool.chmod(0o755)
     monkeypatch.setenv("PATH", str(tmp_path), prepend=":")
     child = Subprocess(["pg_restore"], {"PATH": "/bin:/usr/bin"})

@@ -1,4 +1,4 @@
-"""What a person reads about a running backup."""
+"""Progress messages of a running backup."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ def test_durations(seconds: float, text: str) -> None:
     assert duration(seconds) == text
 
 
-def test_a_step_begins_at_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_progress_reports_rate_and_resets_with_each_step(monkeypatch: pytest.MonkeyPatch) -> None:
     now = [100.0]
     monkeypatch.setattr("matriarch.common.progress.time.monotonic", lambda: now[0])
     tracker = ProgressTracker()
@@ -33,7 +33,7 @@ def test_a_step_begins_at_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
     progress = tracker.read()
     assert (progress.bytes_per_second, progress.eta_seconds, progress.percent) == (10 << 20, 8, 20)
     assert progress.message == "20.0 MiB, 10.0 MiB/s, 1 of 4 tables, 8 s left"
-    now[0] += 60  # nothing more comes: the rate says so
+    now[0] += 60  # no further data, so the rate drops to zero
     tracker.read()
     now[0] += 5
     assert tracker.read().bytes_per_second == 0

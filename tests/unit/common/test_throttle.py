@@ -1,4 +1,4 @@
-"""A limit of bytes a second, by a clock of our own: kept by all threads together, and nothing is waited for in vain."""
+"""The byte rate limit is shared by all threads and adds no unnecessary delay."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ MIB = 1 << 20
 
 
 class Clock:
-    """Time passes by sleeping alone."""
+    """A clock that `sleep` advances."""
 
     def __init__(self) -> None:
         self.now = 100.0
@@ -34,15 +34,15 @@ class Clock:
 @pytest.mark.parametrize(
     ("rate", "pieces", "seconds"),
     [
-        pytest.param(MIB, [MIB] * 10, 9.0, id="the last piece is on its way when the tenth second begins"),
+        pytest.param(MIB, [MIB] * 10, 9.0, id="no wait after the last piece"),
         pytest.param(MIB, [MIB // 8] * 80, 9.875, id="small pieces"),
         pytest.param(20 * MIB, [MIB] * 200, 9.95, id="faster"),
-        pytest.param(MIB, [16 * MIB, 1], 16.0, id="one that takes long is paid by the next"),
-        pytest.param(MIB, [16 * MIB], 0.0, id="one alone never waits"),
+        pytest.param(MIB, [16 * MIB, 1], 16.0, id="a large piece delays the next"),
+        pytest.param(MIB, [16 * MIB], 0.0, id="a single piece never waits"),
         pytest.param(MIB, [], 0.0, id="nothing"),
     ],
 )
-def test_so_long_does_it_take(rate: int, pieces: list[int], seconds: float) -> None:
+def test_total_delay_matches_rate(rate: int, pieces: list[int], seconds: float) -> None:
     clock = Clock()
     throttle = Throttle(rate, clock.sleep, lambda: clock.now)
     for piece in pieces:
@@ -50,7 +50,7 @@ def test_so_long_does_it_take(rate: int, pieces: list[int], seconds: float) -> N
     assert clock.now - 100.0 == pytest.approx(seconds)
 
 
-def test_who_paused_catches_up_with_one_second_and_no_more() -> None:
+def test_pause_earns_at_most_one_second_of_burst() -> None:
     clock = Clock()
     throttle = Throttle(MIB, clock.sleep, lambda: clock.now)
     clock.now += 3600.0  # a server that waited for a lock
@@ -63,8 +63,8 @@ def test_who_paused_catches_up_with_one_second_and_no_more() -> None:
     st.integers(MIB, 100 * MIB),
     st.lists(st.tuples(st.integers(0, 4 * MIB), st.floats(0, 3)), min_size=1, max_size=60),
 )
-def test_never_more_than_the_rate_and_a_second(rate: int, steps: list[tuple[int, float]]) -> None:
-    """In any stretch of time, whatever happens between two pieces. The last piece of each is on its way."""
+def test_throughput_never_exceeds_rate_plus_one_second_burst(rate: int, steps: list[tuple[int, float]]) -> None:
+    """This holds for any interval and any pauses. The last piece of an interval counts as still in flight."""
     clock = Clock()
     throttle = Throttle(rate, clock.sleep, lambda: clock.now)
     passed = [(clock.now, 0)]
@@ -81,7 +81,7 @@ def test_never_more_than_the_rate_and_a_second(rate: int, steps: list[tuple[int,
     assert all(b >= a for (a, _), (b, _) in pairwise(passed))
 
 
-def test_threads_share_it() -> None:
+def test_threads_share_the_limit() -> None:
     throttle = Throttle(8 * MIB, time.sleep)
     began = time.monotonic()
 
@@ -97,7 +97,7 @@ def test_threads_share_it() -> None:
     assert 1.8 <= time.monotonic() - began < 4.0, "16 MiB at 8 MiB/s"
 
 
-def test_who_is_told_to_stop_waits_no_longer() -> None:
+def test_stop_flag_interrupts_wait() -> None:
     stop = StopFlag()
     tracker = ProgressTracker(throttle=Throttle(MIB, stop.sleep))
     tracker.add(3600 * MIB)
@@ -109,7 +109,7 @@ def test_who_is_told_to_stop_waits_no_longer() -> None:
     assert time.monotonic() - began < 5.0
 
 
-def test_what_is_counted_is_held_up_and_told(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_tracker_throttles_and_reports_limit(monkeypatch: pytest.MonkeyPatch) -> None:
     clock = Clock()
     monkeypatch.setattr("matriarch.common.progress.time.monotonic", lambda: clock.now)
     tracker = ProgressTracker(throttle=Throttle(10 * MIB, clock.sleep, lambda: clock.now))

@@ -1,4 +1,4 @@
-"""What the controller takes from an agent: the Pod that answers is its namespace's, and may say anything."""
+"""The controller does not trust an agent's response, because the namespace's users control the Pod."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ def answer(*pieces: bytes) -> Any:
     return SimpleNamespace(content=SimpleNamespace(iter_any=content))
 
 
-async def test_an_answer_that_does_not_end_is_broken_off() -> None:
+async def test_oversized_response_is_rejected() -> None:
     assert await read_body(answer(b"{", b"}")) == b"{}"
     with pytest.raises(ValueError, match="longer than"):
         await read_body(answer(*(b"x" * _MOST for _ in range(3))))

@@ -1,4 +1,4 @@
-"""A lost node takes an instance from many clusters, and Kubernetes says for long that its containers run."""
+"""Reconciles continue when a lost node leaves many clusters with Pods that Kubernetes still reports as running."""
 
 from __future__ import annotations
 
@@ -29,21 +29,21 @@ VIEW: Any = SimpleNamespace(
 )
 
 
-class Lost:
-    """Agents of a lost node: as long as the test goes on nobody stops waiting for them."""
+class HungAgents:
+    """Agents on a lost node. Requests hang until the test releases them."""
 
     def __init__(self) -> None:
-        self.asked = 0
-        self.back = asyncio.Event()
+        self.requests = 0
+        self.released = asyncio.Event()
 
     async def status(self, *_: object, **__: object) -> dict[str, Any]:
-        self.asked += 1
-        await self.back.wait()
+        self.requests += 1
+        await self.released.wait()
         return {}
 
 
 @pytest.fixture(autouse=True)
-def quick(monkeypatch: pytest.MonkeyPatch) -> None:
+def short_response_time(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(concurrency, "USUAL_RESPONSE_TIME", 0.01)
     monkeypatch.setattr("matriarch.controller.cluster.gather.status_credentials", lambda _: "credentials")
 
@@ -53,10 +53,10 @@ def environment(agents: Any) -> Env:
     return Env(kube, agents, kube, WorkQueue(), Settings(postgres_images={}))
 
 
-async def test_clusters_with_a_silent_agent_hold_up_no_other(monkeypatch: pytest.MonkeyPatch) -> None:
-    agents = Lost()
+async def test_clusters_with_hung_agent_do_not_block_others(monkeypatch: pytest.MonkeyPatch) -> None:
+    agents = HungAgents()
     ended = list[Key]()
-    looked = asyncio.Event()
+    reconciled = asyncio.Event()
     done = asyncio.Event()
 
     async def silent(key: Key, env: Env) -> None:
@@ -66,7 +66,7 @@ async def test_clusters_with_a_silent_agent_hold_up_no_other(monkeypatch: pytest
             done.set()
 
     async def new(*_: object) -> None:
-        looked.set()
+        reconciled.set()
 
     monkeypatch.setitem(RECONCILERS, "Silent", silent)
     monkeypatch.setitem(RECONCILERS, "New", new)
@@ -76,30 +76,30 @@ async def test_clusters_with_a_silent_agent_hold_up_no_other(monkeypatch: pytest
     env.queue.add(Key("New", "prod", "orders"))
     working = asyncio.create_task(work(env))
     async with asyncio.timeout(10):
-        await looked.wait()
-    assert (agents.asked, ended) == (60, [])
-    agents.back.set()
+        await reconciled.wait()
+    assert (agents.requests, ended) == (60, [])
+    agents.released.set()
     async with asyncio.timeout(10):
         await done.wait()
-    await asyncio.sleep(0)  # in which the last one leaves
-    assert env.places == WorkerSlots(_taken=1, _left=env.places._left), "only the one for the next key"
+    await asyncio.sleep(0)  # let the last reconcile release its slot
+    assert env.places == WorkerSlots(_taken=1, _left=env.places._left), "one slot is held for the next key"
     working.cancel()
     with suppress(asyncio.CancelledError):
         await working
 
 
-async def test_no_more_than_the_settings_say_where_agents_answer(monkeypatch: pytest.MonkeyPatch) -> None:
-    at_once = 0
-    most = 0
+async def test_concurrency_is_limited_to_configured_workers(monkeypatch: pytest.MonkeyPatch) -> None:
+    running = 0
+    peak = 0
     ended = 0
     done = asyncio.Event()
 
     async def busy(*_: object) -> None:
-        nonlocal at_once, most, ended
-        at_once += 1
-        most = max(most, at_once)
+        nonlocal running, peak, ended
+        running += 1
+        peak = max(peak, running)
         await asyncio.sleep(0.002)
-        at_once = at_once - 1
+        running = running - 1
         ended = ended + 1
         if ended == 40:
             done.set()
@@ -112,27 +112,27 @@ async def test_no_more_than_the_settings_say_where_agents_answer(monkeypatch: py
     async with asyncio.timeout(10):
         await done.wait()
     working.cancel()
-    assert most == env.settings.workers
+    assert peak == env.settings.workers
 
 
-async def test_those_that_wait_aside_are_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_waiting_reconciles_are_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(concurrency, "MAX_WAITING", 2)
-    found = WorkerSlots()
-    back = asyncio.Event()
+    slots = WorkerSlots()
+    released = asyncio.Event()
 
     async def wait() -> None:
-        with found.waiting():
-            await back.wait()
-        found.leave()
+        with slots.waiting():
+            await released.wait()
+        slots.leave()
 
     runs = []
     for _ in range(4):
         async with asyncio.timeout(5):
-            await found.take(2)
+            await slots.take(2)
         runs.append(asyncio.create_task(wait()))
     with pytest.raises(TimeoutError):
         async with asyncio.timeout(0.1):
-            await found.take(2)
-    back.set()
+            await slots.take(2)
+    released.set()
     await asyncio.gather(*runs)
-    assert (found._taken, found._aside) == (0, 0)
+    assert (slots._taken, slots._aside) == (0, 0)

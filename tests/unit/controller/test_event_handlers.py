@@ -1,4 +1,4 @@
-"""Which events are news, and how long their turn may wait: a renewal of a Lease is none, whatever it carries."""
+"""Which events queue a reconcile, and with what delay. A Lease renewal never does."""
 
 from __future__ import annotations
 
@@ -33,33 +33,33 @@ def lease(state: LeaseState) -> dict[str, Any]:
     )
 
 
-async def told(*bodies: dict[str, Any], kind: str = "MODIFIED") -> int:
+async def count_queued(*bodies: dict[str, Any], kind: str = "MODIFIED") -> int:
     """How many of the events after the first are put into the queue."""
-    return len(await put(*bodies, kind=kind)) - 1
+    return len(await queued(*bodies, kind=kind)) - 1
 
 
-async def put(*bodies: dict[str, Any], kind: str = "MODIFIED") -> list[tuple[Key, float]]:
+async def queued(*bodies: dict[str, Any], kind: str = "MODIFIED") -> list[tuple[Key, float]]:
     keys: list[tuple[Key, float]] = []
-    feed = EventHandlers(lambda key, seconds: keys.append((key, seconds)), ["DatabaseCluster"], ("", ""))
+    handlers = EventHandlers(lambda key, seconds: keys.append((key, seconds)), ["DatabaseCluster"], ("", ""))
     for body in bodies:
-        feed.owned(kind, body)
+        handlers.owned(kind, body)
     return keys
 
 
-async def test_how_far_the_wal_reaches_is_no_news_and_a_change_is() -> None:
-    assert await told(lease(ASYNC), lease(replace(ASYNC, wal=WalPosition(1, 99)))) == 0
-    assert await told(lease(ASYNC), lease(replace(ASYNC, epoch=6))) == 1
-    assert await told(lease(ASYNC), lease(replace(ASYNC, no_voters=True))) == 1
+async def test_lease_changes_are_queued_but_wal_progress_is_not() -> None:
+    assert await count_queued(lease(ASYNC), lease(replace(ASYNC, wal=WalPosition(1, 99)))) == 0
+    assert await count_queued(lease(ASYNC), lease(replace(ASYNC, epoch=6))) == 1
+    assert await count_queued(lease(ASYNC), lease(replace(ASYNC, no_voters=True))) == 1
 
 
-async def test_an_election_is_looked_at_at_once_and_the_cluster_when_clients_are_back() -> None:
+async def test_election_is_queued_immediately_and_cluster_after_delay() -> None:
     pod = {"kind": "Pod", "metadata": {"namespace": "prod", "name": "orders-1", "labels": {CLUSTER_LABEL: "orders"}}}
     cluster = Key("DatabaseCluster", "prod", "orders")
     election = Key("Election", "prod", "orders")
-    assert await put(pod) == [(election, 0), (cluster, CLIENTS_FIRST)]
-    assert await put(lease(ASYNC)) == [(cluster, CLIENTS_FIRST)]
+    assert await queued(pod) == [(election, 0), (cluster, CLIENTS_FIRST)]
+    assert await queued(lease(ASYNC)) == [(cluster, CLIENTS_FIRST)]
     secret = {"kind": "Secret", "metadata": pod["metadata"]}
-    assert await put(secret) == [(cluster, 0)]
+    assert await queued(secret) == [(cluster, 0)]
 
 
 async def test_listed_objects_are_routine_work_except_for_the_election_of_an_unready_pod() -> None:
@@ -67,19 +67,19 @@ async def test_listed_objects_are_routine_work_except_for_the_election_of_an_unr
     ready = pod | {"status": {"conditions": [{"type": "Ready", "status": "True"}]}}
     cluster = Key("DatabaseCluster", "prod", "orders")
     election = Key("Election", "prod", "orders")
-    assert await put(ready, kind="LISTED") == [(election, None), (cluster, None)]
-    assert await put(pod, kind="LISTED") == [(election, 0), (cluster, None)]
+    assert await queued(ready, kind="LISTED") == [(election, None), (cluster, None)]
+    assert await queued(pod, kind="LISTED") == [(election, 0), (cluster, None)]
 
 
-async def test_one_that_cannot_be_read_or_is_gone_is_news() -> None:
+async def test_unreadable_or_deleted_lease_is_queued() -> None:
     broken = lease(ASYNC)
     broken["metadata"]["annotations"][ANNOTATION] = "{"
-    assert await told(lease(ASYNC), broken) == 1
-    assert await told(lease(ASYNC), lease(ASYNC), kind="DELETED") == 1
+    assert await count_queued(lease(ASYNC), broken) == 1
+    assert await count_queued(lease(ASYNC), lease(ASYNC), kind="DELETED") == 1
     assert encode(ASYNC) in lease(ASYNC)["metadata"]["annotations"].values()
 
 
-async def test_a_reference_that_anybody_may_write_names_no_selection() -> None:
+async def test_owner_reference_with_invalid_name_is_ignored() -> None:
     body = {
         "kind": "ConfigMap",
         "metadata": {
@@ -91,10 +91,10 @@ async def test_a_reference_that_anybody_may_write_names_no_selection() -> None:
             ],
         },
     }
-    assert [key for key, _ in await put(body)] == [Key("DatabaseCluster", "prod", "orders")]
+    assert [key for key, _ in await queued(body)] == [Key("DatabaseCluster", "prod", "orders")]
 
 
-def test_a_selection_is_of_labels_alone() -> None:
+def test_selector_accepts_only_valid_label_values() -> None:
     assert selectors({CLUSTER_LABEL: "orders", "also": ""}, None) == {"labelSelector": f"also,{CLUSTER_LABEL}=orders"}
     with pytest.raises(Refused):
         selectors({CLUSTER_LABEL: "orders,!x"}, None)

@@ -1,4 +1,4 @@
-"""Keys that wait: once each, again after a run in which they came, later after a failure, and how long that lasts."""
+"""The work queue: deduplication, requeueing during a run, retries and priorities."""
 
 from __future__ import annotations
 
@@ -13,14 +13,14 @@ ORDERS = Key("DatabaseCluster", "prod", "orders")
 USERS = Key("DatabaseCluster", "prod", "users")
 
 
-async def test_no_time_to_wait_is_at_once() -> None:
+async def test_zero_delay_queues_immediately() -> None:
     queue = WorkQueue()
     queue.add_after(ORDERS, 0)
     assert queue.waiting == 1
     assert await queue.get() == ORDERS
 
 
-async def test_what_came_during_a_run_is_run_again_after_it() -> None:
+async def test_key_added_during_run_is_requeued_afterwards() -> None:
     queue = WorkQueue()
     queue.add(ORDERS)
     await queue.get()
@@ -30,7 +30,7 @@ async def test_what_came_during_a_run_is_run_again_after_it() -> None:
     assert await queue.get() == ORDERS
 
 
-async def test_news_that_may_wait_come_during_a_run_and_are_not_lost() -> None:
+async def test_delayed_key_added_during_run_is_not_lost() -> None:
     queue = WorkQueue()
     queue.add(ORDERS)
     queue.discard_later(await queue.get())
@@ -39,7 +39,7 @@ async def test_news_that_may_wait_come_during_a_run_and_are_not_lost() -> None:
     assert await asyncio.wait_for(queue.get(), 10) == ORDERS
 
 
-async def test_many_that_may_wait_are_one_run() -> None:
+async def test_delayed_adds_are_deduplicated() -> None:
     queue = WorkQueue()
     for _ in range(5):
         queue.add_after(ORDERS, 0.05)
@@ -49,7 +49,7 @@ async def test_many_that_may_wait_are_one_run() -> None:
     assert queue.waiting == 0
 
 
-async def test_how_long_a_key_fails_counts_from_its_first_failure_and_ends_with_a_good_run(
+async def test_failing_time_counts_from_first_failure_until_success(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     now = 100.0

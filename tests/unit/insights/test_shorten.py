@@ -53,7 +53,7 @@ def test_the_table_and_the_filter_remain(statement, expected):
 
 
 @pytest.mark.parametrize("width", [80, 160])
-def test_statements_that_differ_only_in_an_omitted_part_can_be_told_apart(width):
+def test_statements_that_differ_only_in_an_omitted_part_stay_distinct(width):
     common = " AND ".join(f'@."{name}" = $1' for name in COLUMNS)
     statements = [
         select('"t"', f'WHERE {common} AND @."{name}" = $2 AND {common}') for name in ("owner", "team", "tag")

@@ -1,4 +1,4 @@
-"""What a Job tells of its progress while it works, and at its end."""
+"""A Job's progress reports, while it runs and when it ends."""
 
 from __future__ import annotations
 
@@ -19,15 +19,15 @@ from tests.unit.support.sample_jobs import SPEC
 
 @dataclass
 class Api:
-    """Remembers what it was told; with `away`, nothing."""
+    """Records progress reports, or fails while `unavailable` is set."""
 
-    away: bool = False
-    told: list[Mapping[str, Any]] = field(default_factory=list)
+    unavailable: bool = False
+    reports: list[Mapping[str, Any]] = field(default_factory=list)
 
     async def apply_status(self, obj: Mapping[str, Any], **_: object) -> None:
-        if self.away:
-            raise Unavailable("the API server is away")
-        self.told.append(obj["status"]["progress"])
+        if self.unavailable:
+            raise Unavailable("the API server is unavailable")
+        self.reports.append(obj["status"]["progress"])
 
     async def close(self) -> None: ...
 
@@ -52,30 +52,30 @@ def api(monkeypatch: pytest.MonkeyPatch) -> Api:
     return made
 
 
-async def test_the_last_word_is_of_the_end(api: Api) -> None:
+async def test_final_report_is_done(api: Api) -> None:
     assert (await Copying(SPEC).run()).ok
-    assert (api.told[0]["step"], api.told[0]["percent"]) == ("Copying", 50)
-    assert api.told[-1]["step"] == "Done"
-    assert "percent" not in api.told[-1], "what is over has no share that is done"
+    assert (api.reports[0]["step"], api.reports[0]["percent"]) == ("Copying", 50)
+    assert api.reports[-1]["step"] == "Done"
+    assert "percent" not in api.reports[-1], "a finished Job has no percentage"
 
 
-async def test_a_job_that_is_over_in_a_moment_tells_nothing(api: Api) -> None:
+async def test_very_short_job_reports_nothing(api: Api) -> None:
     job = Copying(SPEC)
     job.seconds = 0.0
     assert (await job.run()).ok
-    assert api.told == []
+    assert api.reports == []
 
 
-async def test_an_api_server_that_is_away_holds_up_no_job(api: Api) -> None:
-    api.away = True
+async def test_api_server_outage_does_not_block_job(api: Api) -> None:
+    api.unavailable = True
     async with asyncio.timeout(20):
         assert (await Copying(SPEC).run()).ok
 
 
-async def test_a_job_that_failed_leaves_where_it_was(api: Api) -> None:
+async def test_failed_job_keeps_its_last_step(api: Api) -> None:
     class Failing(Copying):
         async def _work(self) -> Result:
             return replace(await Copying._work(self), ok=False)
 
     assert not (await Failing(SPEC).run()).ok
-    assert api.told[-1]["step"] == "Copying"
+    assert api.reports[-1]["step"] == "Copying"

@@ -78,8 +78,8 @@ async def test_a_kind_without_a_store_is_a_table_entry_and_a_handler(monkeypatch
     )
     monkeypatch.setattr(kinds, "KINDS", (kind,))
     env = Namespace(cluster()).env()
-    around = await gather("prod", "orders", env)
-    template = job_template(env, around, None, VerifyTask(backup="hello"), name="greeting", owner=cluster())
+    snapshot = await gather("prod", "orders", env)
+    template = job_template(env, snapshot, None, VerifyTask(backup="hello"), name="greeting", owner=cluster())
     assert [volume["name"] for volume in job(template)["spec"]["template"]["spec"]["volumes"]] == ["tmp"]
     assert (await Job(JobSpec.from_json(template.task)).run()).message == "hello"
 

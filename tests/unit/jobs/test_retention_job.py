@@ -1,4 +1,4 @@
-"""Backups that end in the middle of their housekeeping: what is deleted is told, and what is stored counts."""
+"""A Job interrupted during clean-up still reports the backups that it deleted or stored."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ BACKUP = replace(SPEC, task="backup", retain=None, server=ServerSpec(hosts=("/x"
 
 
 @pytest.mark.parametrize("before", [(), ("a", "b")])
-def test_records_of_what_is_gone_go_too(monkeypatch: pytest.MonkeyPatch, before: tuple[str, ...]) -> None:
+def test_deletions_before_a_failure_are_reported(monkeypatch: pytest.MonkeyPatch, before: tuple[str, ...]) -> None:
     def fails(*_: object, deleted: list[str], **__: object) -> None:
         deleted += before
         raise Unavailable("the store went away", reason=Reason.STORE_UNAVAILABLE)
@@ -48,30 +48,32 @@ def test_records_of_what_is_gone_go_too(monkeypatch: pytest.MonkeyPatch, before:
     monkeypatch.setattr(job_handlers.integrity, "make_loss_check", lambda *_: ())
     monkeypatch.setattr(job_handlers.expire, "retain", fails)
     store: Any = SimpleNamespace(check=lambda: None, get=lambda _: b"{}")
-    work = runner.Job(SPEC, "/nowhere")
-    work.store = store
+    job = runner.Job(SPEC, "/nowhere")
+    job.store = store
     if not before:
         with pytest.raises(Unavailable):
-            job_handlers.apply_retention(work, SPEC.retain)
+            job_handlers.apply_retention(job, SPEC.retain)
         return
-    result = job_handlers.apply_retention(work, SPEC.retain)
+    result = job_handlers.apply_retention(job, SPEC.retain)
     assert (result.ok, result.deleted) == (False, before)
-    assert exit_code(result) == Exit.REFUSED, "the next attempt of this Job would know nothing of them"
+    assert exit_code(result) == Exit.REFUSED, "a retry of this Job would not report them"
 
 
-def test_what_a_killed_pass_deleted_is_told_by_the_next(store: LocalDirectory) -> None:
+def test_next_pass_reports_deletions_of_killed_pass(store: LocalDirectory) -> None:
     gone = add(store, 3)
-    begun = add(store, 2)
+    half_deleted = add(store, 2)
     kept = add(store, 1)
     assert store.get(ownership.OWNER) is not None
     catalog.delete_backup(store, gone)
-    store.put(catalog.tombstone_key(begun), catalog.load_full_manifest(store, begun).raw)  # its manifest is still there
-    recorded = tuple(KnownManifest(id=m.body.id, sha256=m.sha256) for m in (gone, begun, kept))
+    store.put(
+        catalog.tombstone_key(half_deleted), catalog.load_full_manifest(store, half_deleted).raw
+    )  # its manifest is still there
+    recorded = tuple(KnownManifest(id=m.body.id, sha256=m.sha256) for m in (gone, half_deleted, kept))
     spec = replace(SPEC, retain=Retention(count=3, expected=ExpectedStore(backups=recorded)))
-    work = runner.Job(spec, "/nowhere")
-    work.store = store
-    work.keys = (KEY,)
-    result = job_handlers.apply_retention(work, spec.retain)
+    job = runner.Job(spec, "/nowhere")
+    job.store = store
+    job.keys = (KEY,)
+    result = job_handlers.apply_retention(job, spec.retain)
     assert (result.ok, result.deleted, result.backups) == (True, (gone.body.id,), 2)
 
 
@@ -79,14 +81,14 @@ async def test_sigterm_after_the_manifest_cancels_no_backup(
     store: LocalDirectory, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     made = add(store, 1)
-    over = threading.Event()
+    finished = threading.Event()
 
     async def backup(_: object) -> object:
         return find_trusted(store, made.body.id, (KEY,), False, None), ()
 
     def sweep(*_: object) -> None:
         os.kill(os.getpid(), signal.SIGTERM)
-        over.wait(30)
+        finished.wait(30)
 
     monkeypatch.setattr(runner, "open_store", lambda *_: store)
     monkeypatch.setattr(job_handlers.backup, "backup", backup)
@@ -94,14 +96,14 @@ async def test_sigterm_after_the_manifest_cancels_no_backup(
     try:
         result = await asyncio.wait_for(runner.Job(BACKUP, "/nowhere").run(), 30)
     finally:
-        over.set()
+        finished.set()
     assert (result.ok, result.reason) == (True, Reason.COMPLETED)
 
 
-async def test_what_dead_backups_left_does_not_keep_a_store_full(
+async def test_leftovers_of_dead_backups_are_removed_from_full_store(
     store: LocalDirectory, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """No backup would succeed, and so none would sweep."""
+    """If only successful backups cleaned up, a full store would never recover."""
     add(store, 1)
     yesterday = time.time() - 86400
     for key in (catalog.marker_key("deaddeadde"), "physical/deaddeadde/p1"):
@@ -109,7 +111,7 @@ async def test_what_dead_backups_left_does_not_keep_a_store_full(
         os.utime(Path(store.address, key), (yesterday, yesterday))
 
     async def backup(_: object) -> object:
-        raise Unavailable("no room", reason=Reason.STORE_FULL)
+        raise Unavailable("no space", reason=Reason.STORE_FULL)
 
     monkeypatch.setattr(runner, "open_store", lambda *_: store)
     monkeypatch.setattr(job_handlers.backup, "backup", backup)

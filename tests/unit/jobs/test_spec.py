@@ -1,4 +1,4 @@
-"""The contract between controller and Job: what goes in comes out, what is unknown is refused with its path."""
+"""The contract between controller and Job: specs round-trip, and invalid fields are refused with their path."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ def test_round_trip() -> None:
     assert JobSpec.from_json(SPEC.to_json()) == SPEC
 
 
-def test_a_bucket_at_google_goes_through_and_no_other_store_mentions_it() -> None:
+def test_google_store_round_trips_and_is_omitted_when_unused() -> None:
     """An engine of an earlier release refuses fields that it does not know."""
     gcs = repository_spec.StoreSpec(gcs=repository_spec.GcsStore(bucket="b", prefix="orders", project="acme"))
     spec = replace(SPEC, store=gcs)
@@ -30,7 +30,7 @@ def test_a_bucket_at_google_goes_through_and_no_other_store_mentions_it() -> Non
     assert "gcs" not in SPEC.to_json()
 
 
-def test_a_folder_below_a_store() -> None:
+def test_below_appends_folder_to_prefix() -> None:
     for kind, store in (
         ("s3", repository_spec.StoreSpec(s3=repository_spec.S3Store(bucket="b", prefix="/a/", region="r"))),
         ("gcs", repository_spec.StoreSpec(gcs=repository_spec.GcsStore(bucket="b", prefix="/a/", project="p"))),
@@ -57,7 +57,7 @@ def test_a_folder_below_a_store() -> None:
         pytest.param({"server": None}, "needs a server", id="no server"),
         pytest.param({"backup": None}, "needs the field backup", id="no task member"),
         pytest.param({"keys": "a"}, r"\$\.keys: must be a list", id="no list"),
-        pytest.param({"cluster": None}, r"\$\.cluster: must be an object", id="null where none may be"),
+        pytest.param({"cluster": None}, r"\$\.cluster: must be an object", id="null for a required object"),
         pytest.param({"server": {"hosts": ["a"], "port": True}}, r"\$\.server\.port: must be int", id="bool is no int"),
     ],
 )

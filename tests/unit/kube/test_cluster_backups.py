@@ -1,4 +1,4 @@
-"""A namespace with 20,000 Backups: what is read of one cluster holds no more than a page of the others' at a time."""
+"""Reading one cluster's Backups among 20,000 keeps at most one page of the others in memory."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ BUSY = from_answer(429, {"message": "too many requests, please try again later"}
 
 
 class Item(dict[str, Any]):
-    """An object as it was parsed; one can see whether it is still in memory."""
+    """A parsed object that supports weak references, which show whether it is still in memory."""
 
 
 def backup(number: int, cluster: str, phase: str = "Complete") -> Item:
@@ -42,12 +42,12 @@ def backup(number: int, cluster: str, phase: str = "Complete") -> Item:
 
 
 class Server(Kube):
-    """Two Backups on each page are of `orders`: one that is over and one that is not."""
+    """Each page has two Backups of `orders`: one complete and one running."""
 
     def __init__(self, refusal: Exception | None = None) -> None:
         self.refusal = refusal
         self.calls = 0
-        self.most = 0
+        self.peak_in_memory = 0
         self.sent: list[weakref.ref[Item]] = []
 
     async def _call(self, method: str, path: str, *, query: Mapping[str, str] | None = None, **_: Any) -> Object:
@@ -64,7 +64,7 @@ class Server(Kube):
         items = [backup(page * PAGE + i, f"other-{i}") for i in range(PAGE - 2)]
         items += [backup(page * PAGE + PAGE - 2, "orders"), backup(page * PAGE + PAGE - 1, "orders", "Running")]
         self.sent += [weakref.ref(i) for i in items]
-        self.most = max(self.most, sum(1 for i in self.sent if i() is not None))
+        self.peak_in_memory = max(self.peak_in_memory, sum(1 for i in self.sent if i() is not None))
         more = {"continue": str(page + 1)} if page + 1 < PAGES else {}
         return {"items": items, "metadata": {"resourceVersion": "1", **more}}
 
@@ -77,22 +77,22 @@ def env(kube: Kube, **more: Any) -> Any:
 
 
 @pytest.mark.parametrize("refusal", [UNKNOWN, EARLY])
-async def test_a_look_at_one_cluster_holds_a_page_at_most(refusal: Exception) -> None:
-    """Where the server can't select by the cluster, or not yet."""
+async def test_gathering_one_cluster_holds_at_most_one_page(refusal: Exception) -> None:
+    """This is the fallback when the server does not support the field selector, or is still initializing."""
     kube = Server(refusal)
-    around = await gather("prod", "orders", env(kube))
-    assert len(around.backups) == 2 * PAGES
-    assert kube.most == PAGE
-    assert all(b["kind"] == "Backup" and "managedFields" not in b["metadata"] for b in around.backups)
+    snapshot = await gather("prod", "orders", env(kube))
+    assert len(snapshot.backups) == 2 * PAGES
+    assert kube.peak_in_memory == PAGE
+    assert all(b["kind"] == "Backup" and "managedFields" not in b["metadata"] for b in snapshot.backups)
 
 
-async def test_the_server_selects_where_it_can() -> None:
+async def test_field_selector_is_used_when_supported() -> None:
     kube = Server()
     found = await backups_of(kube, "prod", "orders")
     assert ([b["metadata"]["name"] for b in found], kube.calls) == (["b-00001"], 1)
 
 
-async def test_a_busy_server_is_not_asked_for_all() -> None:
+async def test_busy_server_does_not_trigger_full_listing() -> None:
     kube = Server(BUSY)
     with pytest.raises(Unavailable):
         await backups_of(kube, "prod", "orders")
@@ -101,17 +101,17 @@ async def test_a_busy_server_is_not_asked_for_all() -> None:
 
 async def test_a_resync_holds_a_page_at_most(monkeypatch: pytest.MonkeyPatch) -> None:
     kube = Server()
-    put = list[Key]()
+    queued = list[Key]()
     begun = asyncio.Event()
     monkeypatch.setattr(reconcile, "RECONCILERS", {"Backup": None})
 
     def add_after(key: Key, _: float) -> None:
-        put.append(key)
+        queued.append(key)
         begun.set()
 
     queue = SimpleNamespace(add_after=add_after)
-    looked = asyncio.create_task(reconcile.resync(env(kube, queue=queue, settings=Settings(postgres_images={}))))
+    resync = asyncio.create_task(reconcile.resync(env(kube, queue=queue, settings=Settings(postgres_images={}))))
     await begun.wait()
-    looked.cancel()
-    assert put == [Key("Backup", "prod", f"b-{page * PAGE + PAGE - 1:05d}") for page in range(PAGES)]
-    assert kube.most == PAGE
+    resync.cancel()
+    assert queued == [Key("Backup", "prod", f"b-{page * PAGE + PAGE - 1:05d}") for page in range(PAGES)]
+    assert kube.peak_in_memory == PAGE

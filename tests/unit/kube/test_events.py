@@ -1,4 +1,4 @@
-"""Events that the API server does not take in time."""
+"""Retries of Events whose write times out."""
 
 from __future__ import annotations
 
@@ -16,23 +16,23 @@ ABOUT = {"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "orders-1", "na
 
 
 class Server:
-    """Answers with these errors first."""
+    """An API server that raises the given errors first."""
 
     def __init__(self, *errors: Exception) -> None:
         self.errors = list(errors)
-        self.made: list[Object] = []
-        self.asked = 0
+        self.created: list[Object] = []
+        self.attempts = 0
 
     async def create(self, event: Object, *, timeout: float) -> None:
-        assert timeout == events.WRITE_TIMEOUT, "whoever records does not wait for long"
-        self.asked += 1
+        assert timeout == events.WRITE_TIMEOUT, "recording must not block the caller for long"
+        self.attempts += 1
         if self.errors:
             raise self.errors.pop(0)
-        self.made.append(event)
+        self.created.append(event)
 
 
 @pytest.fixture(autouse=True)
-def soon(monkeypatch: pytest.MonkeyPatch) -> None:
+def short_retry_delays(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(events, "RETRY_DELAYS", (0.01, 0.01))
 
 
@@ -45,22 +45,22 @@ async def _recorded(server: Server, times: int = 1) -> events.Recorder:
     return recorder
 
 
-async def test_one_that_was_not_taken_in_time_is_written_later() -> None:
+async def test_timed_out_event_is_written_later() -> None:
     server = Server(Unavailable("no answer"), Unavailable("no answer"))
     await _recorded(server)
-    assert [e["reason"] for e in server.made] == ["VolumeFull"]
+    assert [e["reason"] for e in server.created] == ["VolumeFull"]
 
 
-async def test_repeats_meanwhile_are_counted() -> None:
+async def test_repeats_during_retry_are_counted() -> None:
     server = Server(*[Unavailable("no answer")] * 3)
     await _recorded(server, times=3)
-    assert [e["count"] for e in server.made] == [3]
+    assert [e["count"] for e in server.created] == [3]
 
 
-async def test_the_tries_have_an_end_and_a_refusal_is_one() -> None:
-    gone = Server(*[Unavailable("no answer")] * 9)
-    await _recorded(gone)
-    assert (gone.made, gone.asked) == ([], 3)
+async def test_retries_are_limited_and_refusal_is_not_retried() -> None:
+    unavailable = Server(*[Unavailable("no answer")] * 9)
+    await _recorded(unavailable)
+    assert (unavailable.created, unavailable.attempts) == ([], 3)
     refused = Server(Forbidden("no", status=403))
     await _recorded(refused)
-    assert (refused.made, refused.asked) == ([], 1)
+    assert (refused.created, refused.attempts) == ([], 1)

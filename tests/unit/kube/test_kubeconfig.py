@@ -1,4 +1,4 @@
-"""Kubeconfig files: merged as kubectl does it, and refused in one sentence where they can't be used."""
+"""Kubeconfig files are merged as kubectl merges them, and unusable ones are refused with a clear message."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ def config(path: Path, name: str, current: str | None = None, server: str = "htt
     return path
 
 
-def listed(monkeypatch: pytest.MonkeyPatch, *paths: Path | str) -> None:
+def set_kubeconfig(monkeypatch: pytest.MonkeyPatch, *paths: Path | str) -> None:
     monkeypatch.delenv("KUBERNETES_SERVICE_HOST", raising=False)
     monkeypatch.setenv("KUBECONFIG", os.pathsep.join(map(str, paths)))
 
@@ -45,12 +45,12 @@ def test_files_are_merged(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> No
     two = config(tmp_path / "2/config", "b", current="b", server="http://b", tokenFile="token")
     three = config(tmp_path / "3/config", "a", current="a", server="http://last")
     (tmp_path / "empty").touch()
-    listed(monkeypatch, tmp_path / "none", "", tmp_path / "empty", one, two, three)
+    set_kubeconfig(monkeypatch, tmp_path / "none", "", tmp_path / "empty", one, two, three)
     found = connection()
-    assert (found.server, found.namespace) == ("http://b", "of-b"), "the first that names a context"
-    assert found.credentials.token_file == tmp_path / "2/token", "as seen from its own file"
-    assert connection(context="a").server == "http://first", "the first entry of a name"
-    assert connection(three).server == "http://last", "the one that was named, alone"
+    assert (found.server, found.namespace) == ("http://b", "of-b"), "the first current-context wins"
+    assert found.credentials.token_file == tmp_path / "2/token", "paths are relative to their own file"
+    assert connection(context="a").server == "http://first", "the first entry with a name wins"
+    assert connection(three).server == "http://last", "an explicit file is not merged"
 
 
 def test_a_context_needs_no_user(tmp_path: Path) -> None:
@@ -62,7 +62,7 @@ def test_a_context_needs_no_user(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize(
-    ("text", "says"),
+    ("text", "message"),
     [
         ("a: [\n token: s3cret }", "is not valid YAML: there is an error in line 2"),
         ("- a", "is not a kubeconfig"),
@@ -79,15 +79,15 @@ def test_a_context_needs_no_user(tmp_path: Path) -> None:
         ("{current-context: a, contexts: [{name: a, context: {cluster: b}}], clusters: [{name: b}]}", "no server"),
     ],
 )
-def test_what_is_no_kubeconfig_is_refused(tmp_path: Path, text: str, says: str) -> None:
+def test_malformed_kubeconfig_is_refused(tmp_path: Path, text: str, message: str) -> None:
     (tmp_path / "config").write_text(text)
-    with pytest.raises(Refused, match=says) as error:
+    with pytest.raises(Refused, match=message) as error:
         connection(tmp_path / "config")
     assert "s3cret" not in str(error.value)
 
 
 @pytest.mark.parametrize(
-    ("user", "says"),
+    ("user", "message"),
     [
         ({"client-certificate": "gone.crt", "client-key": "gone.key"}, "gone.crt: No such file"),
         ({"client-certificate-data": "eA", "client-key-data": "eA"}, "can't be used"),
@@ -103,24 +103,22 @@ def test_what_is_no_kubeconfig_is_refused(tmp_path: Path, text: str, says: str) 
         ({"exec": {"args": []}}, "malformed"),
     ],
 )
-def test_what_a_kubeconfig_names_is_refused(tmp_path: Path, user: dict[str, Any], says: str) -> None:
+def test_unusable_user_entry_is_refused(tmp_path: Path, user: dict[str, Any], message: str) -> None:
     path = config(tmp_path / "config", "a", current="a", server="https://x", **user)
-    with pytest.raises(Refused, match=says) as error:
+    with pytest.raises(Refused, match=message) as error:
         connection(path)
     assert "s3cret" not in str(error.value)
 
 
-def test_no_file_at_all(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    listed(monkeypatch, tmp_path / "a", tmp_path / "b")
+def test_missing_files_are_named_in_error(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    set_kubeconfig(monkeypatch, tmp_path / "a", tmp_path / "b")
     with pytest.raises(Refused, match=r"there is no file .*/a or .*/b; set KUBECONFIG"):
         connection()
 
 
-def test_a_pod_that_is_told_of_another_cluster_does_not_act_on_its_own(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """A runner of CI has a token of the cluster that it runs in, and is to restore in another one."""
-    listed(monkeypatch, config(tmp_path / "1/config", "prod", current="prod", server="http://prod"))
+def test_kubeconfig_overrides_in_cluster_credentials(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """A CI runner has a token for the cluster that it runs in, but must restore into another one."""
+    set_kubeconfig(monkeypatch, config(tmp_path / "1/config", "prod", current="prod", server="http://prod"))
     monkeypatch.setenv("KUBERNETES_SERVICE_HOST", "10.96.0.1")
     monkeypatch.setattr(module, "_ACCOUNT", tmp_path)
     assert connection().server == "http://prod"
@@ -167,9 +165,9 @@ def test_a_plugin_has_a_time_limit(tmp_path: Path, monkeypatch: pytest.MonkeyPat
 async def test_a_callers_token_replaces_the_whole_identity(tmp_path: Path) -> None:
     """The REST API must not pass its own impersonation on to its callers."""
     user: dict[str, Any] = {"token": "own", "as": "admin"}
-    where = connection(config(tmp_path / "config", "a", current="a", **user))
-    assert await where.credentials.headers() == [("Authorization", "Bearer own"), ("Impersonate-User", "admin")]
-    assert await where.bearing("theirs").credentials.headers() == [("Authorization", "Bearer theirs")]
+    found = connection(config(tmp_path / "config", "a", current="a", **user))
+    assert await found.credentials.headers() == [("Authorization", "Bearer own"), ("Impersonate-User", "admin")]
+    assert await found.bearing("theirs").credentials.headers() == [("Authorization", "Bearer theirs")]
 
 
 async def test_requests_go_through_proxy_url(tmp_path: Path) -> None:

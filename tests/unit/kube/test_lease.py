@@ -1,4 +1,4 @@
-"""A controller that stands by is ready only if it could take over."""
+"""A standby controller is ready only if it could take over."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ HELD = {"metadata": {"resourceVersion": "1"}, "spec": {"holderIdentity": "anothe
 
 
 class Server(Kube):
-    """Answers with the Lease of another, or not at all."""
+    """Fails, or returns a Lease held by another controller."""
 
     def __init__(self) -> None:
         super().__init__(Connection("http://x", None, Credentials()))
@@ -40,7 +40,7 @@ async def readiness(health: Health) -> web.Response:
     return await health._readyz(make_mocked_request("GET", "/readyz"))
 
 
-async def test_one_that_cannot_reach_the_api_server_is_not_ready_and_says_why() -> None:
+async def test_standby_without_api_server_is_unready_and_reports_why() -> None:
     server = Server()
     leadership = Leadership(server, "system", "lock", "me")
     health = Health(WorkQueue(), trouble=lambda: leadership.trouble)
@@ -51,7 +51,7 @@ async def test_one_that_cannot_reach_the_api_server_is_not_ready_and_says_why() 
         assert answer.status == 503
         assert "system/lock: certificate verify failed" in (answer.text or "")
         server.refuses = False
-        await asyncio.sleep(1.5)  # it looks every second
+        await asyncio.sleep(1.5)  # the Lease is polled every second
         answer = await readiness(health)
         assert (answer.status, answer.text) == (200, "standing by")
     finally:

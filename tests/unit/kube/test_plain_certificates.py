@@ -1,4 +1,4 @@
-"""API servers whose certificates name no key of their issuer, as Amazon EKS makes them: Python 3.13 refuses them."""
+"""API server certificates without an Authority Key Identifier, as on Amazon EKS, which Python 3.13 rejects."""
 
 from __future__ import annotations
 
@@ -85,7 +85,7 @@ async def serve(config: Path) -> web.AppRunner:
     return runner
 
 
-async def test_our_client_takes_them(kubeconfig: Path) -> None:
+async def test_client_accepts_certificate_without_key_identifier(kubeconfig: Path) -> None:
     runner = await serve(kubeconfig)
     kube = Kube(connection(kubeconfig))
     try:
@@ -95,10 +95,12 @@ async def test_our_client_takes_them(kubeconfig: Path) -> None:
         await runner.cleanup()
 
 
-async def test_kopf_takes_them(kubeconfig: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_kopf_accepts_certificate_without_key_identifier(
+    kubeconfig: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     runner = await serve(kubeconfig)
     monkeypatch.setenv("KUBECONFIG", str(kubeconfig))
-    monkeypatch.chdir(kubeconfig.parent)  # Kopf takes the paths of a kubeconfig as seen from here
+    monkeypatch.chdir(kubeconfig.parent)  # Kopf resolves kubeconfig paths against the working directory
     try:
         login = await watching._login(settings=kopf.OperatorSettings())
         assert login is not None
@@ -112,7 +114,7 @@ async def test_kopf_takes_them(kubeconfig: Path, monkeypatch: pytest.MonkeyPatch
     assert tls.check_hostname
 
 
-async def test_others_are_refused_still(kubeconfig: Path) -> None:
+async def test_certificate_from_other_ca_is_still_refused(kubeconfig: Path) -> None:
     runner = await serve(kubeconfig)
     other, _ = certificate("authority", None, None)
     (kubeconfig.parent / "ca.crt").write_bytes(other.public_bytes(serialization.Encoding.PEM))

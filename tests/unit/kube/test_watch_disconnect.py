@@ -40,19 +40,19 @@ async def cut(kube: Kube) -> None:
     with pytest.raises(Unavailable):
         async for _ in kube.stream("Lease", "prod", {}, inactivity=5):
             pass
-    assert kube.is_unavailable, "until it is known"
+    assert kube.is_unavailable, "assumed until the next response"
 
 
-async def test_a_server_that_answers_at_once_was_never_away(kube: Kube) -> None:
+async def test_immediate_response_after_disconnect_clears_outage(kube: Kube) -> None:
     for _ in range(2):
         await cut(kube)
     await kube.served("a", "v1")
     assert (kube.unavailable_at, kube.is_unavailable) == (0, False)
 
 
-async def test_one_that_answers_later_was_away(kube: Kube, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_late_response_after_disconnect_keeps_outage_time(kube: Kube, monkeypatch: pytest.MonkeyPatch) -> None:
     await cut(kube)
-    away_at = kube.unavailable_at
+    unavailable_at = kube.unavailable_at
     monkeypatch.setattr(client, "_SOON", 0)
     await kube.served("a", "v1")
-    assert (kube.unavailable_at, kube.is_unavailable) == (away_at, False)
+    assert (kube.unavailable_at, kube.is_unavailable) == (unavailable_at, False)

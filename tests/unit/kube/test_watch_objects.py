@@ -1,4 +1,4 @@
-"""A watch after the API server's store was restored: versions went back, and it must not stay deaf."""
+"""A watch recovers after an etcd restore has moved resource versions backwards."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ def lease(version: int, epoch: int) -> Object:
 
 
 class Api:
-    """`ends`: how each stream ends: after its time, or refused."""
+    """A fake API server. `ends` lists how each stream ends: "over" (timed out) or "refused"."""
 
     def __init__(self, *ends: str) -> None:
         self.ends = list(ends)
@@ -42,7 +42,9 @@ class Api:
 
 
 @pytest.mark.parametrize("ends", [("over",), ("refused", "refused", "refused")])
-async def test_what_is_older_by_its_version_is_heard_of(monkeypatch: pytest.MonkeyPatch, ends: tuple[str, ...]) -> None:
+async def test_object_with_lower_resource_version_is_delivered(
+    monkeypatch: pytest.MonkeyPatch, ends: tuple[str, ...]
+) -> None:
     clock = itertools.count(0, 2)
     monkeypatch.setattr(watch.time, "monotonic", lambda: next(clock))
     monkeypatch.setattr(watch, "_FIRST_RETRY", 0.001)

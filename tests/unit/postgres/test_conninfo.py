@@ -39,7 +39,7 @@ def test_the_service_file_holds_what_a_receiver_needs() -> None:
         render_service("/run\nuser=postgres")
 
 
-def test_tools_are_no_voters_by_name() -> None:
+def test_tool_application_name_differs_from_voter_name() -> None:
     text = tool_conninfo(UPSTREAM, role=CLONE_ROLE, database=None, purpose="clone", tls_folder="/t")
     assert "application_name='clone orders-2-0a1b'" in text
     assert "user='matriarch_clone'" in text
@@ -62,7 +62,7 @@ def test_only_instances_have_slots(instance: str) -> None:
         slot_name(instance)
 
 
-def test_a_name_that_postgresql_would_cut_is_refused() -> None:
+def test_name_that_postgresql_would_truncate_is_refused() -> None:
     assert application_name("orders-2", "0a1b") == "orders-2-0a1b"
     with pytest.raises(ValueError, match="63 bytes"):
         application_name("o" * 60, "0a1b")

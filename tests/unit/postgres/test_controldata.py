@@ -30,7 +30,7 @@ Data page checksum version:           1
 """
 
 
-def test_what_the_agent_needs_is_read() -> None:
+def test_control_data_is_parsed() -> None:
     control = parse_controldata(TEXT)
     assert control.system_identifier == "7557788123456789012"
     assert (control.timeline, control.redo, control.checkpoint) == (5, 0x3000028, 0x3000080)
@@ -63,7 +63,7 @@ def test_states(state: str, *, clean: bool, primary: bool) -> None:
 
 
 @pytest.mark.parametrize("line", [line for line in TEXT.splitlines() if "setting" in line or "Time" in line])
-def test_a_missing_line_is_no_guess(line: str) -> None:
+def test_missing_line_is_an_error(line: str) -> None:
     if line.startswith("wal_level"):
         return
     with pytest.raises(Corrupt, match="control file"):
@@ -83,7 +83,7 @@ def test_versions_are_read(text: str, version: Version) -> None:
 
 
 @pytest.mark.parametrize("text", ["postgres (PostgreSQL) 18devel", "", "17"])
-def test_what_is_no_release_is_refused(text: str) -> None:
+def test_non_release_version_is_rejected(text: str) -> None:
     with pytest.raises(ValueError, match="not a PostgreSQL release"):
         parse_version(text)
 

@@ -19,18 +19,18 @@ def test_known_values(text: str, lsn: int) -> None:
 
 
 @given(st.integers(min_value=0, max_value=(1 << 64) - 1))
-def test_text_and_number_are_the_same_position(lsn: int) -> None:
+def test_lsn_round_trips(lsn: int) -> None:
     assert parse_lsn(format_lsn(lsn)) == lsn
     assert parse_lsn(format_lsn(lsn).lower()) == lsn
 
 
 @pytest.mark.parametrize("text", ["", "0", "0/", "/0", "0/123456789", "0/g", "-1/0", "0/0/0"])
-def test_anything_else_is_no_lsn(text: str) -> None:
+def test_malformed_lsn_is_rejected(text: str) -> None:
     with pytest.raises(ValueError, match="not an LSN"):
         parse_lsn(text)
 
 
-def test_a_number_out_of_range_is_no_lsn() -> None:
+def test_out_of_range_lsn_is_rejected() -> None:
     for lsn in (-1, 1 << 64):
         with pytest.raises(ValueError, match="not an LSN"):
             format_lsn(lsn)

@@ -13,7 +13,7 @@ from hypothesis import strategies as st
 from matriarch.postgres.scram import matches, verifier
 
 
-def test_the_example_of_the_standard() -> None:
+def test_verifier_matches_rfc_example() -> None:
     """RFC 7677, 3: user, pencil; its client proof and server signature follow from these two keys."""
     salt = base64.b64decode("W22ZaJ0SNY7soEsUEjb6gQ==")
     _, _, keys = verifier("pencil", salt, 4096).split("$")
@@ -37,11 +37,11 @@ def test_a_password_matches_its_own_verifier(password: str, salt: bytes) -> None
 
 
 @pytest.mark.parametrize(("typed", "same"), [("a\u00a0b", "a b"), ("x\u00ady", "xy"), ("\u2168\u00e4", "IX\u00e4")])
-def test_what_is_typed_differently_and_means_the_same_matches(typed: str, same: str) -> None:
+def test_passwords_are_normalized(typed: str, same: str) -> None:
     """SASLprep's table, RFC 4013, 3."""
     assert matches(typed, verifier(same, b"0" * 16, 1))
 
 
 @pytest.mark.parametrize("stored", [None, "", "md5abc", "SCRAM-SHA-256$x"])
-def test_anything_else_is_no_verifier(stored: str | None) -> None:
+def test_malformed_verifier_matches_nothing(stored: str | None) -> None:
     assert not matches("secret", stored)

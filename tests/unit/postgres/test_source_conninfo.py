@@ -34,7 +34,7 @@ def test_a_receivers_string_names_the_server_and_no_key() -> None:
     assert receiver_conninfo(MEMBER) == primary_conninfo(MEMBER)
 
 
-def test_slots_are_copied_from_a_primary_of_this_cluster_alone() -> None:
+def test_slots_are_synced_only_from_primary_of_same_cluster() -> None:
     def worker(conninfo: str) -> bool:
         return "sync_replication_slots = 'on'" in render_stream(StreamSettings(primary_conninfo=conninfo))
 
@@ -46,26 +46,26 @@ def test_slots_are_copied_from_a_primary_of_this_cluster_alone() -> None:
 
 
 @pytest.mark.parametrize(
-    ("present", "there", "absent"),
+    ("present", "expected", "absent"),
     [
         (FILES, ("sslrootcert", "sslcert", "sslkey", "passfile"), ()),
         (("ca.crt", "password"), ("sslrootcert", "passfile"), ("sslcert", "sslkey")),
         (("tls.crt",), (), ("sslcert", "sslkey", "sslrootcert", "passfile")),
     ],
 )
-def test_what_the_secret_holds_is_used(
-    present: tuple[str, ...], there: tuple[str, ...], absent: tuple[str, ...]
+def test_only_files_present_in_secret_are_used(
+    present: tuple[str, ...], expected: tuple[str, ...], absent: tuple[str, ...]
 ) -> None:
     service = render_source_service("/run/matriarch/source", present)
     tool = source_tool_conninfo(SOURCE, purpose="clone", folder="/f", present=present, database=None)
-    assert all(f"{key}=/run/matriarch/source/" in service for key in there)
-    assert all(f"{key}='/f/" in tool for key in there)
+    assert all(f"{key}=/run/matriarch/source/" in service for key in expected)
+    assert all(f"{key}='/f/" in tool for key in expected)
     assert not any(key in service or key in tool for key in absent)
     assert "application_name='clone replica dr/dr-1'" in tool
     assert replication_conninfo(SOURCE, purpose="look", folder="/f", present=present).endswith("replication='true'")
 
 
-def test_any_password_fits_into_the_file() -> None:
+def test_password_file_escapes_special_characters() -> None:
     assert render_pass_file(r"a:b\c d") == "*:*:*:*:a\\:b\\\\c d\n"
     with pytest.raises(ValueError, match="line break"):
         render_pass_file("a\nb")
@@ -80,14 +80,14 @@ def paths(tmp_path: Path) -> Paths:
     return found
 
 
-def test_the_service_file_knows_the_source_only_where_its_secret_is_mounted(paths: Paths) -> None:
+def test_service_file_has_source_only_if_secret_is_mounted(paths: Paths) -> None:
     tls_files.copy_tls(paths)
     tls_files.install_receiver_credentials(paths)
     service = paths.stream / "pg_service.conf"
     assert "[matriarch_source]" not in service.read_text()
     paths.source.mkdir()
     (paths.source / "password").write_text("secret\n")
-    assert not tls_files.copy_tls(paths)  # the server's own are as they were
+    assert not tls_files.copy_tls(paths)  # the server's own files are unchanged
     assert "[matriarch_source]" in service.read_text()
     assert (paths.source_keys / "pgpass").read_text() == "*:*:*:*:secret\n"
     assert (paths.source_keys / "pgpass").stat().st_mode & 0o777 == 0o600

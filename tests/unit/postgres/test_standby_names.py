@@ -1,4 +1,4 @@
-"""The rule for commits as text."""
+"""Rendering and parsing of `synchronous_standby_names`."""
 
 from __future__ import annotations
 
@@ -10,36 +10,36 @@ from matriarch.common.errors import Refused
 from matriarch.postgres.standby_names import UNSATISFIABLE, Quorum, combine_quorums, parse_names, render_names
 
 
-def test_the_same_rule_is_the_same_text() -> None:
+def test_names_are_sorted_and_deduplicated() -> None:
     text = 'ANY 1 ("orders-2-0a1b", "orders-3-0c1d")'
     assert render_names(1, ["orders-3-0c1d", "orders-2-0a1b", "orders-2-0a1b"]) == text
     assert parse_names(text) == Quorum(1, frozenset({"orders-2-0a1b", "orders-3-0c1d"}))
 
 
-def test_without_voters_everybody_waits() -> None:
+def test_no_voters_gives_unsatisfiable_quorum() -> None:
     assert render_names(1, []) == UNSATISFIABLE
     assert parse_names(UNSATISFIABLE) == Quorum(1, frozenset())
 
 
-def test_nobody_is_asked_only_with_number_zero() -> None:
+def test_quorum_of_zero_gives_empty_setting() -> None:
     assert render_names(0, ["orders-2-0a1b"]) == ""
     assert parse_names(" ") == Quorum()
 
 
 @pytest.mark.parametrize("k", [-1, 3])
-def test_what_can_never_be_acknowledged_is_refused(k: int) -> None:
+def test_impossible_quorum_size_is_refused(k: int) -> None:
     with pytest.raises(Refused, match="never acknowledge"):
         render_names(k, ["a", "b"])
 
 
 @pytest.mark.parametrize("value", ["*", "a, b", "FIRST 1 (a)", "ANY 1 (a", "ANY x (a)", 'ANY 1 ("a)', "ANY 1 (a b)"])
-def test_forms_that_are_not_ours_are_not_understood(value: str) -> None:
+def test_other_syntax_is_rejected(value: str) -> None:
     with pytest.raises(ValueError, match="not a quorum"):
         parse_names(value)
 
 
 @given(st.sets(st.text(min_size=1), min_size=1), st.data())
-def test_every_rule_is_read_back(names: set[str], data: st.DataObject) -> None:
+def test_quorum_round_trips(names: set[str], data: st.DataObject) -> None:
     names.discard("nobody")
     if names:
         k = data.draw(st.integers(1, len(names)))
@@ -50,7 +50,7 @@ MEMBERS = st.sets(st.sampled_from(["a-1", "b-2", "c-3", "d-4"]))
 
 
 @given(MEMBERS, MEMBERS, st.integers(0, 3), st.integers(0, 3), MEMBERS)
-def test_what_both_rules_let_through_is_all_that_their_meeting_does(
+def test_combined_quorum_satisfies_both_quorums(
     first: set[str], second: set[str], k: int, other: int, flushed: set[str]
 ) -> None:
     rules = [render_names(min(n, len(names)) or 1, names) if n else "" for n, names in ((k, first), (other, second))]

@@ -1,4 +1,4 @@
-"""Histories: read, compared, reserved, pruned. The examples are PostgreSQL's own files."""
+"""Parsing, comparing, reserving and pruning timeline histories, in PostgreSQL's own file format."""
 
 from __future__ import annotations
 
@@ -27,14 +27,14 @@ C = 0x7000000
 LINE = (Switch(2, 1, A), Switch(5, 2, B))  # 1 until A, 2 until B, then 5
 
 
-def test_a_history_as_postgresql_writes_it() -> None:
+def test_parses_history_written_by_postgresql() -> None:
     text = "1\t0/3000000\tno recovery target specified\n\n2\t0/5000000\tno recovery target specified\n"
     assert parse_history(5, text) == LINE
     text = "".join(f"{switch.parent}\t{format_lsn(switch.lsn)}\tpromoted\n" for switch in LINE)
     assert parse_history(5, text) == LINE
 
 
-def test_a_tombstone_has_no_line() -> None:
+def test_tombstone_has_no_switches() -> None:
     assert parse_history(3, TOMBSTONE) == ()
     assert parse_history(3, "") == ()
 
@@ -56,18 +56,18 @@ def test_names_of_history_files() -> None:
     ("position", "expected"),
     [
         (WalPosition(5, B + 1), WalPosition(5, B + 1)),
-        (WalPosition(5, B), WalPosition(2, B)),  # has the number, and nothing written under it
+        (WalPosition(5, B), WalPosition(2, B)),  # nothing was written on timeline 5 yet
         (WalPosition(5, A), WalPosition(1, A)),
         (WalPosition(2, A + 1), WalPosition(2, A + 1)),
         (WalPosition(1, C), WalPosition(1, C)),  # went past the fork: a branch of its own
-        (WalPosition(7, C), WalPosition(7, C)),  # of another line
+        (WalPosition(7, C), WalPosition(7, C)),  # not in this history
     ],
 )
 def test_the_canonical_timeline_is_that_of_the_last_byte(position: WalPosition, expected: WalPosition) -> None:
     assert canonical(position, LINE) == expected
 
 
-def test_who_has_more_of_the_old_timeline_beats_who_has_only_the_new_number() -> None:
+def test_more_wal_on_old_timeline_beats_empty_new_timeline() -> None:
     attached = canonical(WalPosition(5, B - 100), LINE)
     stayed = canonical(WalPosition(2, B - 50), LINE)
     assert attached < stayed < canonical(WalPosition(5, B + 1), LINE)
@@ -85,12 +85,12 @@ def test_who_has_more_of_the_old_timeline_beats_who_has_only_the_new_number() ->
         (WalPosition(9, C), False),
     ],
 )
-def test_what_may_follow_without_a_rewind(position: WalPosition, *, expected: bool) -> None:
+def test_only_positions_in_history_follow_without_rewind(position: WalPosition, *, expected: bool) -> None:
     assert follows(position, 5, LINE) is expected
 
 
 @given(st.integers(1, 50), st.integers(1, 50), st.sets(st.integers(1, 60)))
-def test_with_its_tombstones_postgresql_takes_the_claim(own: int, distance: int, present: set[int]) -> None:
+def test_tombstones_make_postgresql_choose_claimed_timeline(own: int, distance: int, present: set[int]) -> None:
     claim = own + distance
     present = {n for n in present if n < claim}  # those at and above it are removed before
     histories = present | set(tombstones_needed(own, claim, present))
@@ -101,7 +101,7 @@ def test_with_its_tombstones_postgresql_takes_the_claim(own: int, distance: int,
 
 
 @pytest.mark.parametrize("claim", [1, 3])
-def test_a_claim_that_is_not_above_cannot_be_had(claim: int) -> None:
+def test_claim_must_exceed_current_timeline(claim: int) -> None:
     with pytest.raises(ValueError, match="cannot be claimed"):
         tombstones_needed(3, claim, ())
 
@@ -116,13 +116,13 @@ def test_after_pruning_no_server_starts_with_a_tombstone_as_its_newest(histories
     assert all(n in left for n in histories if real and n < max(real))  # those in between are fetched by replicas
 
 
-def test_a_newest_real_history_that_lies_elsewhere_counts() -> None:
+def test_pruning_respects_history_stored_elsewhere() -> None:
     histories = {2: False, 3: False, 4: False}
     assert tombstones_to_prune(histories) == (2, 3, 4)
     assert tombstones_to_prune(histories, 3) == (4,)
 
 
-def test_dead_branches_are_what_neither_we_nor_our_upstream_have() -> None:
+def test_dead_branches_are_unused_by_instance_and_upstream() -> None:
     histories = {2: True, 3: True, 4: False, 5: True}
     assert dead_branches(histories, WalPosition(1, A), ()) == (2, 3, 5)
     assert dead_branches(histories, WalPosition(1, A), LINE) == (3,)

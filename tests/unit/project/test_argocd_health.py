@@ -30,7 +30,7 @@ def test_each_row_of_the_contract(row: Row) -> None:
     assert health(row.object()) == (row.argo, row.message)
 
 
-def test_a_condition_of_an_older_generation_counts_for_nothing() -> None:
+def test_condition_of_older_generation_is_ignored() -> None:
     row = next(r for r in ROWS if r.what == "healthy")
     obj = row.object()
     for entry in obj["status"]["conditions"]:
@@ -38,8 +38,8 @@ def test_a_condition_of_an_older_generation_counts_for_nothing() -> None:
     assert health(obj)[0] == "Progressing"
 
 
-def test_no_condition_that_wants_a_look_is_hidden() -> None:
-    """Every type of the reference is either told or, here, known to need no word of its own."""
+def test_conditions_that_need_attention_are_shown() -> None:
+    """Every condition type in the reference appears in the health message, or is listed here as silent."""
     text = (PROJECT / "docs/reference/conditions.md").read_text(encoding="utf-8")
     table = text.split("## DatabaseCluster")[1].split("### ")[0]
     types = set(re.findall(r"^\| ([A-Z][A-Za-z]+) \|", table, re.MULTILINE))
@@ -47,11 +47,11 @@ def test_no_condition_that_wants_a_look_is_hidden() -> None:
     assert len(types) > len(silent)
     for name in sorted(types):
         ready = condition("Ready", "True", "AllInstancesReady", "fine")
-        told = {
+        results = {
             health(Row("", _status(ready, condition(name, value, "Why", "Look.")), "", "", "").object())
             for value in ("True", "False")
         }
-        assert (("Healthy", "fine Look.") in told) is (name not in silent), name
+        assert (("Healthy", "fine Look.") in results) is (name not in silent), name
 
 
 def _status(*conditions: dict[str, Any]) -> dict[str, Any]:

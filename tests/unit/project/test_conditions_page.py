@@ -14,21 +14,21 @@ from matriarch.decide.instance.replica_repair import Fault
 
 ROOT = PROJECT
 PAGE = (ROOT / "docs/reference/conditions.md").read_text()
-PLACES = {"Verdict": 1, "Condition": 2}  # which argument is the reason
+REASON_ARGUMENT = {"Verdict": 1, "Condition": 2}  # which argument is the reason
 WORD = r"[A-Z][A-Za-z]{3,}"
 
 
 def reasons() -> Iterator[str]:
-    """Those that stand where a verdict or a condition is made; others are passed on from such a place."""
+    """Yield the reasons written where a verdict or condition is created. Other code only passes them on."""
     for folder in ("decide", "controller"):
         for file in (ROOT / "operator/matriarch" / folder).rglob("*.py"):
             for node in ast.walk(ast.parse(file.read_text())):
-                yield from _made(node)
+                yield from _reasons_in(node)
 
 
-def _made(node: ast.AST) -> Iterator[str]:
+def _reasons_in(node: ast.AST) -> Iterator[str]:
     if isinstance(node, ast.Call) and (name := ast.unparse(node.func)):
-        at = 0 if name.startswith("Verdict.") else PLACES.get(name)
+        at = 0 if name.startswith("Verdict.") else REASON_ARGUMENT.get(name)
         if at is not None and len(node.args) > at and not isinstance(node.args[at], ast.JoinedStr):
             parts = (p.value for p in ast.walk(node.args[at]) if isinstance(p, ast.Constant))
             yield from (str(p) for p in parts if re.fullmatch(WORD, str(p)))
@@ -45,9 +45,9 @@ EVENTS = {"SwitchedOver", "SwitchoverAborted", "BackupComplete", "RestoreComplet
 
 
 @pytest.mark.parametrize("reason", sorted({*reasons(), *get_args(Fault)} - EVENTS - {"Invalid"}))
-def test_it_is_explained(reason: str) -> None:
+def test_reason_is_documented(reason: str) -> None:
     assert f"`{reason}`" in PAGE
 
 
-def test_the_search_is_not_blind() -> None:
+def test_search_finds_known_reasons() -> None:
     assert {"QuorumLost", "LeaseRolledBack", "AsyncFailover", "NeverFires"} <= set(reasons())

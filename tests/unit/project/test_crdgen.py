@@ -1,4 +1,4 @@
-"""The generated definitions are structural, bounded and small; what cannot be expressed is refused with its path."""
+"""The generated CRDs are structural, bounded and small. Unsupported types are refused with their path."""
 
 from __future__ import annotations
 
@@ -61,7 +61,7 @@ def test_every_part_is_structural() -> None:
         assert schema.get("additionalProperties") is not False, path
 
 
-def test_every_list_says_how_it_merges_and_every_map_ends() -> None:
+def test_lists_have_merge_type_and_maps_are_bounded() -> None:
     for path, schema in _all():
         if schema.get("type") == "array":
             assert schema["x-kubernetes-list-type"] in {"map", "set", "atomic"}, path
@@ -71,8 +71,8 @@ def test_every_list_says_how_it_merges_and_every_map_ends() -> None:
             assert "maxProperties" in schema, path
 
 
-def test_whatever_users_write_is_bounded() -> None:
-    """The API server weighs rules by these bounds, and an object of endless strings would fill etcd."""
+def test_every_spec_field_is_bounded() -> None:
+    """The API server estimates the cost of rules from these bounds, and unbounded strings could fill etcd."""
     for path, schema in _all():
         if ".spec" not in path:
             continue
@@ -84,7 +84,7 @@ def test_whatever_users_write_is_bounded() -> None:
             assert "maximum" in schema, path
 
 
-def test_no_default_but_the_generation_that_was_not_seen_yet() -> None:
+def test_only_observed_generation_has_a_default() -> None:
     for path, schema in _all():
         if "default" in schema:
             assert path.split(".", 1)[1] in {"status", "status.observedGeneration"}, path
@@ -94,14 +94,14 @@ def test_no_default_but_the_generation_that_was_not_seen_yet() -> None:
         assert status["properties"]["observedGeneration"]["default"] == -1
 
 
-def test_every_field_of_a_spec_explains_itself() -> None:
+def test_every_spec_field_has_a_description() -> None:
     bare = [
         path for path, schema in _all() if ".spec." in path and not path.endswith("[]") and "description" not in schema
     ]
     assert bare == []
 
 
-def test_the_definitions_say_what_kubectl_needs() -> None:
+def test_definitions_have_names_columns_and_subresources() -> None:
     for model in KINDS:
         crd = definition(model)
         about = model.about
@@ -133,10 +133,10 @@ def test_messages_are_sentences_without_a_full_stop_at_the_end() -> None:
 
 
 COPIES = {"operator/matriarch/cli/commands/backups/decryptor.txt"}
-"""Handed on byte by byte: a first line of ours would make it another file than the one in the docs."""
+"""Copied verbatim, because a generated header would make the file differ from the one in the docs."""
 
 
-def test_files_are_small_say_their_source_and_are_up_to_date(capsys: pytest.CaptureFixture[str]) -> None:
+def test_generated_files_are_small_labelled_and_up_to_date(capsys: pytest.CaptureFixture[str]) -> None:
     made = files()
     assert {f"crds/matriarch.dev_{m.about.plural}.yaml" for m in KINDS} <= set(made)
     for name, text in made.items():
@@ -150,7 +150,7 @@ def test_files_are_small_say_their_source_and_are_up_to_date(capsys: pytest.Capt
     assert main(["--check"]) == 0, capsys.readouterr().out
 
 
-def test_check_finds_a_changed_file_and_writing_mends_it(tmp_path: Any, capsys: pytest.CaptureFixture[str]) -> None:
+def test_check_reports_changed_file_without_rewriting_it(tmp_path: Any, capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["--root", str(tmp_path)]) == 0
     assert main(["--check", "--root", str(tmp_path)]) == 0
     stale = tmp_path / "crds/matriarch.dev_backups.yaml"
@@ -160,7 +160,7 @@ def test_check_finds_a_changed_file_and_writing_mends_it(tmp_path: Any, capsys: 
     assert stale.read_text().endswith("# edited\n"), "--check must not write"
 
 
-def test_text_in_helms_language_is_refused() -> None:
+def test_helm_template_syntax_is_refused() -> None:
     with pytest.raises(ValueError, match="Helm would read"):
         for_helm("metadata:\n  name: x\nspec:\n  a: '{{ .Values.x }}'\n")
 
@@ -205,7 +205,7 @@ def _schema_of(annotation: Any) -> dict[str, Any]:
     ],
     ids=str,
 )
-def test_what_a_field_becomes(annotation: Any, schema: dict[str, Any]) -> None:
+def test_annotation_is_translated_to_schema(annotation: Any, schema: dict[str, Any]) -> None:
     assert _schema_of(annotation)["properties"]["field"] == schema
     optional = _schema_of(annotation | None)["properties"]["field"]
     assert {k: v for k, v in optional.items() if k != "default"} == schema
@@ -226,7 +226,7 @@ def test_what_a_field_becomes(annotation: Any, schema: dict[str, Any]) -> None:
     ],
     ids=str,
 )
-def test_what_has_no_honest_translation_is_refused_with_its_path(annotation: Any, message: str) -> None:
+def test_unsupported_annotation_is_refused_with_its_path(annotation: Any, message: str) -> None:
     with pytest.raises(Refused, match=f"^{message}"):
         _schema_of(annotation)
 
@@ -246,7 +246,7 @@ def test_durations_and_defaults_are_refused() -> None:
         structural(Part.model_json_schema(by_alias=True), {}, "spec")
 
 
-def test_rules_and_list_keys_arrive() -> None:
+def test_schema_includes_rules_and_list_keys() -> None:
     class Thing(Model):
         """A thing."""
 

@@ -1,4 +1,4 @@
-"""The fuzzer's corpus, replayed: what once reached new code, or broke a property, still keeps all of them."""
+"""Replay the fuzz corpus: inputs that once reached new code or broke a property must satisfy every property."""
 
 from __future__ import annotations
 
@@ -10,13 +10,13 @@ from tests.fuzz.edits import edited
 from tests.fuzz.run import CORPUS
 from tests.fuzz.targets import TARGETS, made
 
-REPLAYED = 60  # of a target, drawn anew in every run; what was found once is always among them
+REPLAYED = 60  # inputs per target, sampled in each run; past failures are always replayed too
 
 
 @pytest.mark.parametrize("name", sorted(TARGETS))
 def test_every_input_keeps_the_property(name: str) -> None:
     target = TARGETS[name]
-    made()  # what this process held before counts from here
+    made()  # take the memory baseline
     folder = CORPUS / name
     kept = sorted(folder.iterdir()) if folder.exists() else []
     found = [p for p in kept if p.name.startswith("found-")]
@@ -28,13 +28,13 @@ def test_every_input_keeps_the_property(name: str) -> None:
         target.run(seed)
 
 
-def test_the_seeds_are_the_data_itself() -> None:
-    """A property that everything keeps because nothing is ever read would prove nothing."""
+def test_unedited_seeds_are_valid_data() -> None:
+    """A property would hold trivially if every input were rejected unread."""
     TARGETS["restore"].run(b"\0")  # no edit: restores, and compares
     assert edited(made().sealed, b"") == made().sealed
     changed = edited(made().sealed, b"\0\0\0\0\0\0\1")
     assert sum(changed[k] != made().sealed[k] for k in changed) == 1
 
 
-def test_the_corpus_is_there() -> None:
+def test_every_target_has_a_corpus() -> None:
     assert {p.name for p in CORPUS.iterdir()} >= set(TARGETS)

@@ -43,7 +43,7 @@ NOW = datetime(2026, 3, 1, tzinfo=UTC)
 @pytest.mark.parametrize("listening", [True, False])
 async def test_only_a_silent_agent_raises_a_timeout(listening: bool, monkeypatch: pytest.MonkeyPatch) -> None:
     ca = pki.create_ca("orders", "prod", datetime.now(UTC))
-    door = AgentCredentials("prod", "orders", ca, ca.certificate)
+    credentials = AgentCredentials("prod", "orders", ca, ca.certificate)
     client = AgentClient()
     with socket.socket() as server:
         server.bind(("127.0.0.1", 0))
@@ -51,7 +51,7 @@ async def test_only_a_silent_agent_raises_a_timeout(listening: bool, monkeypatch
             server.listen()
         monkeypatch.setattr(agent_client, "PORT", server.getsockname()[1])
         with pytest.raises(Unavailable) as raised:
-            await client.switchover(door, "orders-1", "127.0.0.1", "orders-2", limit=0.3 if listening else 30)
+            await client.switchover(credentials, "orders-1", "127.0.0.1", "orders-2", limit=0.3 if listening else 30)
         await client.close()
         await asyncio.sleep(0)  # lets the transport close
     assert isinstance(raised.value, AgentTimeout) is listening

@@ -37,7 +37,7 @@ def test_every_mutant_has_a_fault_schedule() -> None:
     assert set(MUTANTS) == set(directed.BY_MUTANT) - {"async"}
 
 
-def test_nothing_that_is_shipped_knows_of_mutants() -> None:
+def test_shipped_files_do_not_mention_mutants() -> None:
     folders = ("operator", "helm", "manifests", "images", "crds")
     shipped = [p for folder in folders for p in (PROJECT / folder).rglob("*") if "__pycache__" not in p.parts]
     assert not [p for p in shipped if p.is_file() and "mutant" in p.read_text(errors="replace").lower()]

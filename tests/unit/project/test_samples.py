@@ -1,4 +1,4 @@
-"""The samples are read by people first: short, explained, and right by every rule, also the operator's own."""
+"""The samples are documentation, so they must be short, explained and valid, also under the operator's rules."""
 
 from __future__ import annotations
 
@@ -24,8 +24,8 @@ def _objects(path: Path) -> list[Any]:
 
 
 @pytest.mark.parametrize("path", SAMPLES, ids=lambda p: p.name)
-def test_a_sample_is_explained_and_right(path: Path) -> None:
-    assert path.read_text(encoding="utf-8").startswith("# "), "a sample says first what it is for"
+def test_sample_is_explained_and_valid(path: Path) -> None:
+    assert path.read_text(encoding="utf-8").startswith("# "), "a sample starts with a comment on its purpose"
     for obj in _objects(path):
         if obj["kind"] == "Secret":
             assert all("fill-in" in value for value in obj["stringData"].values()), "no sample holds a secret"
@@ -46,7 +46,7 @@ def test_a_sample_is_explained_and_right(path: Path) -> None:
             assert validate(read.spec.parameters or {}, read.spec.version) == []
 
 
-def test_every_field_of_a_sample_is_one_that_the_models_know() -> None:
+def test_samples_have_no_unknown_fields() -> None:
     for path in SAMPLES:
         for obj in _objects(path):
             if obj["kind"] in MODELS:
@@ -71,7 +71,7 @@ def test_the_network_policy_lets_instances_reach_each_other() -> None:
     assert {(p["port"], p.get("protocol", "TCP")) for p in others} == {(p["port"], p["protocol"]) for p in MEMBER_PORTS}
 
 
-def test_what_argo_cd_and_flux_are_pointed_at_exists() -> None:
+def test_argo_cd_and_flux_samples_match_the_chart() -> None:
     project = SAMPLES[0].parents[2]
     apps = [
         o for f in ("argocd/application.yaml", "flux/helmrelease.yaml") for o in _objects(project / "manifests" / f)
@@ -85,7 +85,7 @@ def test_what_argo_cd_and_flux_are_pointed_at_exists() -> None:
         assert set(given) <= set(known)
 
 
-def test_a_restore_is_of_what_another_sample_makes() -> None:
+def test_restore_samples_refer_to_existing_samples() -> None:
     kinds = {"schedule": "BackupSchedule", "backup": "Backup"}
     made = {(obj["kind"], obj["metadata"]["name"]) for path in SAMPLES for obj in _objects(path)}
     sources = [obj["spec"]["source"] for path in SAMPLES for obj in _objects(path) if obj["kind"] == "Restore"]

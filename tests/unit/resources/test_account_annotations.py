@@ -1,4 +1,4 @@
-"""A role of the cloud in place of keys: the spec annotates the accounts, and takes that back."""
+"""The spec adds and removes the ServiceAccount annotations that grant a cloud role in place of keys."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ def test_instances_and_jobs_have_the_role() -> None:
     assert all(account["metadata"]["annotations"].items() >= ROLE.items() for account in found.values())
 
 
-def test_an_annotation_that_was_taken_back_goes() -> None:
+def test_annotation_removed_from_spec_is_stale() -> None:
     before = accounts(blueprint(serviceAccountAnnotations=ROLE))
     now = accounts(blueprint())
     for name in before:
@@ -44,7 +44,7 @@ def test_an_annotation_that_was_taken_back_goes() -> None:
         assert not has_stale_annotations(now[name], None)
 
 
-def test_pods_are_made_anew_for_another_role_and_not_for_none() -> None:
+def test_role_change_replaces_pods_but_empty_annotations_do_not() -> None:
     plain = blueprint()
     role = blueprint(serviceAccountAnnotations=ROLE)
     assert pod_hash(plain, "orders-1") != pod_hash(role, "orders-1")

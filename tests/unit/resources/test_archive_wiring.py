@@ -1,4 +1,4 @@
-"""From the resource to PostgreSQL and back to the status: who asks for an archive, and who does not."""
+"""WAL archive settings, from the resource to the Pods and PostgreSQL, and back into the status."""
 
 from __future__ import annotations
 
@@ -71,7 +71,7 @@ def blueprint(backup: dict[str, Any] | None) -> Blueprint:
     return Blueprint(cluster, fill("orders", cluster.spec), "image")
 
 
-def read(b: Blueprint) -> ClusterConfig:
+def agent_config(b: Blueprint) -> ClusterConfig:
     return ClusterConfig.parse(json.loads(config(b, "orders-1")["data"][KEY]))
 
 
@@ -91,29 +91,29 @@ LOCAL = {"name": "near", "local": {"size": "1Gi"}}
         pytest.param({**ARCHIVE, "walArchive": {"enabled": False, "store": "main"}}, id="off, and its store named"),
     ],
 )
-def test_without_an_archive_a_cluster_is_as_one_without_a_store(backup: dict[str, Any]) -> None:
+def test_store_without_archive_does_not_affect_instances(backup: dict[str, Any]) -> None:
     b = blueprint(backup)
     assert pod_hash(blueprint(None), "orders-1") == pod_hash(b, "orders-1")
-    assert (read(b).archive, read(b).archive_ready) == (None, False)
+    assert (agent_config(b).archive, agent_config(b).archive_ready) == (None, False)
     assert settings("off")["archive_mode"] == "off"
 
 
-def test_a_cluster_with_a_bucket_is_ready_to_archive_without_another_start() -> None:
-    """The agents of an earlier version know nothing of that, and must not begin."""
-    waits = blueprint({"stores": ARCHIVE["stores"]})
-    asks = blueprint({"stores": ARCHIVE["stores"], "walArchive": {}})
-    assert "archive" not in json.loads(config(waits, "orders-1")["data"][KEY])
-    assert (read(waits).archive, read(waits).archive_ready) == (None, True)
-    assert not desired_cluster(waits).archives
-    assert desired_cluster(asks).archives
-    assert pod_hash(waits, "orders-1") == pod_hash(asks, "orders-1")
+def test_cluster_with_bucket_can_enable_archiving_without_restart() -> None:
+    """Older agents do not know the ready state, and must not start archiving."""
+    ready = blueprint({"stores": ARCHIVE["stores"]})
+    enabled = blueprint({"stores": ARCHIVE["stores"], "walArchive": {}})
+    assert "archive" not in json.loads(config(ready, "orders-1")["data"][KEY])
+    assert (agent_config(ready).archive, agent_config(ready).archive_ready) == (None, True)
+    assert not desired_cluster(ready).archives
+    assert desired_cluster(enabled).archives
+    assert pod_hash(ready, "orders-1") == pod_hash(enabled, "orders-1")
     assert settings("ready")["archive_mode"] == settings("on")["archive_mode"] == "always"
     assert settings("ready")["archive_command"] == "/bin/true"
 
 
-def test_a_cluster_that_asks() -> None:
+def test_enabled_archive_sets_config_and_mounts() -> None:
     b = blueprint(ARCHIVE)
-    assert read(b).archive == ArchiveSettings(
+    assert agent_config(b).archive == ArchiveSettings(
         bucket="backups",
         prefix="a",
         region="us-east-1",
@@ -138,42 +138,46 @@ def test_a_cluster_that_asks() -> None:
 
 
 def keys_of(b: Blueprint) -> list[tuple[str, bool, str]]:
-    """Secret, whether it may be missing, and the file's name: of each key that a Pod mounts."""
+    """Return the Secret name, the optional flag and the file name of each key that a Pod mounts."""
     volume = next(v for v in pod(b, "orders-1", "claim")["spec"]["volumes"] if v["name"] == "archive-key")
     found = [s["secret"] for s in volume["projected"]["sources"]]
     return [(s["name"], s["optional"], s["items"][0]["path"]) for s in found]
 
 
-def written(b: Blueprint, spec: Blueprint | None = None) -> Blueprint:
-    """The next round's, after the status of this one was written; of another spec where that was changed meanwhile."""
+def after_status_update(b: Blueprint, spec: Blueprint | None = None) -> Blueprint:
+    """Return the next reconcile's blueprint, with the keys of `b` in its status and optionally a changed spec."""
     status = b.cluster.status.model_copy(update={"archive_keys": list(keys(b))})
     after = spec or b
     return replace(after, cluster=after.cluster.model_copy(update={"status": status}))
 
 
-def test_the_archive_has_the_key_of_its_store_and_keeps_those_that_it_had() -> None:
+def test_archive_uses_store_key_and_keeps_earlier_keys() -> None:
     of_cluster = blueprint(ARCHIVE)
     own = blueprint({**ARCHIVE, "stores": [{**ARCHIVE["stores"][0], "encryption": {"keySecret": {"name": "own"}}}]})
     assert keys_of(own) == [("own", True, "backup-key")]
     both = [("own", True, "backup-key"), ("orders-backup-key", True, "backup-key.1")]
-    changed = written(of_cluster, own)
-    assert keys_of(changed) == keys_of(written(changed)) == both
-    assert pod_hash(written(of_cluster), "orders-1") == pod_hash(of_cluster, "orders-1"), "no Pod goes for a note"
+    changed = after_status_update(of_cluster, own)
+    assert keys_of(changed) == keys_of(after_status_update(changed)) == both
+    assert pod_hash(after_status_update(of_cluster), "orders-1") == pod_hash(of_cluster, "orders-1"), (
+        "recording keys replaces no Pod"
+    )
     off = replace(changed, defaults=replace(changed.defaults, wal_archive=None))
-    assert keys_of(written(off, own)) == both, "it may be switched on again"
+    assert keys_of(after_status_update(off, own)) == both, "it may be switched on again"
 
 
 def test_while_the_key_is_refused_a_cluster_does_not_begin_to_archive() -> None:
-    told = Ref("ConfigMap", "orders-config")
-    plan: Any = Plan((Apply(told), CreatePod("orders-2")), Verdict(Readiness.WORKING, "Scaling", ""), SavedState())
+    config_map = Ref("ConfigMap", "orders-config")
+    plan: Any = Plan(
+        (Apply(config_map), CreatePod("orders-2")), Verdict(Readiness.WORKING, "Scaling", ""), SavedState()
+    )
     for before, left in ((None, 1), (ARCHIVE, 2)):
         published = config(blueprint(before), "orders-1")
-        assert published["metadata"]["name"] == told.name
-        view: Any = SimpleNamespace(blueprint=blueprint(ARCHIVE), existing={told: published})
+        assert published["metadata"]["name"] == config_map.name
+        view: Any = SimpleNamespace(blueprint=blueprint(ARCHIVE), existing={config_map: published})
         assert len(archive_key.postpone_archiving(plan, view).actions) == left
 
 
-def test_who_reads_the_archive_has_its_earlier_keys_and_who_reads_another_store_has_not() -> None:
+def test_earlier_keys_apply_only_to_archive_store() -> None:
     b = blueprint({**ARCHIVE, "stores": [*ARCHIVE["stores"], {"name": "far", "s3": S3}]})
     old = EncryptionKeyRef(name="old", key="key")
     new = EncryptionKeyRef(name="new", key="key")
@@ -191,20 +195,20 @@ def test_who_reads_the_archive_has_its_earlier_keys_and_who_reads_another_store_
     assert store.with_archive(place, cluster.model_copy(update={"spec": off})).earlier == (new,), "WAL stays"
 
 
-def test_a_bucket_at_google() -> None:
-    """With a key it is mounted as the keys of S3 are; without one nothing is, and Google's own chain is asked."""
+def test_google_bucket_reaches_the_archiver_and_the_jobs() -> None:
+    """A key is mounted like S3 credentials. Without one, Google's default credential chain applies."""
     gcs = {"bucket": "acme-backups", "prefix": "/a/", "projectId": "acme", "credentials": {"secretName": "gcs"}}
     b = blueprint({**ARCHIVE, "stores": [{"name": "main", "gcs": gcs}]})
-    wish = read(b).archive
-    assert wish is not None
-    assert (wish.kind, wish.bucket, wish.prefix, wish.project, wish.max_rate) == (
+    archive = agent_config(b).archive
+    assert archive is not None
+    assert (archive.kind, archive.bucket, archive.prefix, archive.project, archive.max_rate) == (
         "gcs", "acme-backups", "a", "acme", 20 << 20,
     )  # fmt: skip
     spec = pod(b, "orders-1", "claim")["spec"]
     (source,) = next(v for v in spec["volumes"] if v["name"] == "archive-store")["projected"]["sources"]
     assert source["secret"] == {"name": "gcs", "items": [{"key": "key.json", "path": "key.json"}], "optional": True}
-    told = config_for(an_instance(Path("/x"), wish), wish).store
-    assert told == StoreSpec(
+    store_spec = config_for(fake_instance(Path("/x"), archive), archive).store
+    assert store_spec == StoreSpec(
         gcs=GcsStore(bucket="acme-backups", prefix="a", project="acme", credentials="/etc/matriarch/archive-store")
     )
     place = StoreLocation(store=b.cluster.spec.backup.stores[0], folder="f", key=None, cluster="orders")  # type: ignore[union-attr]
@@ -225,9 +229,9 @@ def test_an_azure_container_reaches_the_archiver_and_the_jobs() -> None:
     location = {"account": "acme", "container": "backups", "endpoint": "https://blob.example/acme"}
     azure = {**location, "prefix": "/a/", "credentials": {"secretName": "azure"}, "ca": {"secretName": "ca"}}
     b = blueprint({**ARCHIVE, "stores": [{"name": "main", "azure": azure}]})
-    settings = read(b).archive
+    settings = agent_config(b).archive
     assert settings is not None
-    assert config_for(an_instance(Path("/x"), settings), settings).store == StoreSpec(
+    assert config_for(fake_instance(Path("/x"), settings), settings).store == StoreSpec(
         azure=AzureStore(**location, prefix="a", credentials="/etc/matriarch/archive-store")
     )
     volumes = {volume["name"]: volume for volume in pod(b, "orders-1", "claim")["spec"]["volumes"]}
@@ -244,12 +248,12 @@ def test_an_azure_container_reaches_the_archiver_and_the_jobs() -> None:
     assert "archive-store" not in {volume["name"] for volume in pod(b, "orders-1", "claim")["spec"]["volumes"]}
 
 
-def test_the_archiver_locks_what_it_stores_and_never_has_the_right_to_delete() -> None:
+def test_archiver_locks_objects_and_has_no_delete_credentials() -> None:
     locking = {**S3, "objectLock": {"mode": "Compliance", "days": 45}, "deleteCredentials": {"secretName": "s3-delete"}}
     b = blueprint({**ARCHIVE, "stores": [{"name": "main", "s3": locking}]})
-    wish = read(b).archive
-    assert wish is not None
-    assert wish.lock == ("COMPLIANCE", 45)
+    archive = agent_config(b).archive
+    assert archive is not None
+    assert archive.lock == ("COMPLIANCE", 45)
     assert "s3-delete" not in json.dumps(pod(b, "orders-1", "claim"))
     place = StoreLocation(store=b.cluster.spec.backup.stores[0], folder="f", key=None, cluster="orders")  # type: ignore[union-attr]
     for_jobs = store.spec(place).s3
@@ -257,44 +261,46 @@ def test_the_archiver_locks_what_it_stores_and_never_has_the_right_to_delete() -
     assert for_jobs.lock == ObjectLock(mode="COMPLIANCE", days=45)
     assert [f.secret for f in store.store_files(place)] == ["s3"]
     assert [f.secret for f in store.store_files(place, deleting=True)] == ["s3-delete"]
-    was = store.spec(replace(place, as_of="2026-03-01T14:05:00Z")).s3
-    assert was is not None
-    assert was.as_of == "2026-03-01T14:05:00Z"
+    historical = store.spec(replace(place, as_of="2026-03-01T14:05:00Z")).s3
+    assert historical is not None
+    assert historical.as_of == "2026-03-01T14:05:00Z"
 
 
-@pytest.mark.parametrize(("window", "lock", "said"), [(None, 30, False), (None, 29, True), (7, 7, False), (8, 7, True)])
-def test_a_lock_that_ends_before_the_recovery_window_is_said(window: int | None, lock: int, said: bool) -> None:
+@pytest.mark.parametrize(
+    ("window", "lock", "warns"), [(None, 30, False), (None, 29, True), (7, 7, False), (8, 7, True)]
+)
+def test_lock_shorter_than_recovery_window_is_reported(window: int | None, lock: int, warns: bool) -> None:
     locking = {**S3, "objectLock": {"mode": "Compliance", "days": lock}}
     archive = {"store": "main", "recoveryWindowDays": window}
     advice = desired_cluster(blueprint({"stores": [{"name": "main", "s3": locking}], "walArchive": archive})).advice
-    assert any("object lock" in a and "the recovery window" in a for a in advice) == said
+    assert any("object lock" in a and "the recovery window" in a for a in advice) == warns
 
 
-def test_in_the_clear_there_is_no_key() -> None:
+def test_unencrypted_archive_mounts_no_key() -> None:
     b = blueprint({**ARCHIVE, "encryption": {"disabled": "i-accept-plaintext-backups"}})
-    wish = read(b).archive
-    assert wish is not None
-    assert wish.keys == ()
+    archive = agent_config(b).archive
+    assert archive is not None
+    assert archive.keys == ()
     assert "archive-key" not in json.dumps(pod(b, "orders-1", "claim"))
 
 
 @pytest.mark.parametrize(
-    ("told", "status", "reason"),
+    ("report", "status", "reason"),
     [
         (None, "Unknown", "NotStarted"),
         (Archive(), "True", "Archiving"),
         (Archive(pending=9, oldest_pending=59.0), "True", "Archiving"),
         (Archive(pending=9, oldest_pending=61.0), "False", "ArchiveBehind"),
-        (Archive(error="The store is away.", reason="StoreUnavailable"), "False", "StoreUnavailable"),
+        (Archive(error="The store is unavailable.", reason="StoreUnavailable"), "False", "StoreUnavailable"),
         (Archive(error="Other content.", reason="SplitBrain", oldest_pending=99.0), "False", "SplitBrain"),
     ],
 )
-def test_the_condition(told: Archive | None, status: str, reason: str) -> None:
+def test_condition_follows_archive_report(report: Archive | None, status: str, reason: str) -> None:
     w = world(3, archives=True)
     w.settle()
     facts = w.facts()
     instances = tuple(
-        replace(i, agent=replace(i.agent, archive=told)) if i.agent is not None else i for i in facts.instances
+        replace(i, agent=replace(i.agent, archive=report)) if i.agent is not None else i for i in facts.instances
     )
     found = condition(replace(facts, instances=instances))
     assert found is not None
@@ -331,16 +337,16 @@ def test_an_archive_that_needs_a_restart(pending, lacks_secrets, error, reason, 
     assert ("matriarch restart" in found.message) == (held and found.status == "False")
 
 
-def test_what_an_agent_says_of_its_archive() -> None:
-    told = {"pending": 3, "oldest_pending": 1.5, "last_name": "n", "last_lsn": "0/1", "last_at": 5.0, "error": "e"}
-    assert agent({"archive": told}).archive == Archive(3, 1.5, "n", "0/1", 5.0, "e", "")
+def test_archive_report_is_parsed_from_agent_status() -> None:
+    report = {"pending": 3, "oldest_pending": 1.5, "last_name": "n", "last_lsn": "0/1", "last_at": 5.0, "error": "e"}
+    assert agent({"archive": report}).archive == Archive(3, 1.5, "n", "0/1", 5.0, "e", "")
     assert agent({}).archive is None
 
 
-def an_instance(tmp_path: Path, wish: ArchiveSettings | None) -> Any:
-    """As much of an Instance as the task looks at."""
+def fake_instance(tmp_path: Path, archive: ArchiveSettings | None) -> Any:
+    """Return an instance with only the fields that the archiver task reads."""
     return FakeInstance(
-        config=SimpleNamespace(archive=wish, uid="u"),
+        config=SimpleNamespace(archive=archive, uid="u"),
         env=SimpleNamespace(namespace="prod", cluster="orders"),
         server=FakeServer(paths=SimpleNamespace(pgdata=tmp_path / "pgdata", volume=tmp_path), postmaster=lambda: None),
         server_role="primary",
@@ -352,24 +358,24 @@ def an_instance(tmp_path: Path, wish: ArchiveSettings | None) -> Any:
     )
 
 
-async def until(what: Any) -> None:
+async def until(predicate: Any) -> None:
     async with asyncio.timeout(30):
-        while not what():  # noqa: ASYNC110 - another process
+        while not predicate():  # noqa: ASYNC110 - another process
             await asyncio.sleep(0.02)
 
 
-async def test_the_agent_keeps_an_archiver(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Started, told who leads, started again after a kill, and ended with the wish."""
+async def test_agent_supervises_archiver_process(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The agent starts the archiver, passes on role changes, restarts it, and stops it when archiving is disabled."""
     monkeypatch.setattr(module, "EVERY", 0.05)
     monkeypatch.setenv("PYTHONPATH", "operator")
-    wish = read(blueprint(ARCHIVE)).archive
-    assert wish is not None
-    made = config_for(an_instance(tmp_path, wish), wish)
+    archive = agent_config(blueprint(ARCHIVE)).archive
+    assert archive is not None
+    made = config_for(fake_instance(tmp_path, archive), archive)
     assert ArchiveConfig.from_json(made.to_json()) == made
     assert (made.store.s3 or pytest.fail("no bucket")).prefix == "a"
     assert made.own_folder
     assert ENVIRONMENT.startswith("MATRIARCH_")
-    instance = an_instance(tmp_path, wish)
+    instance = fake_instance(tmp_path, archive)
     archiving = ArchiverProcess(instance, str(tmp_path / "s"))
     task = asyncio.create_task(archiving.run())
     try:
@@ -393,16 +399,16 @@ async def test_the_agent_keeps_an_archiver(tmp_path: Path, monkeypatch: pytest.M
         await archiving.close()
 
 
-def test_the_archivers_folder_is_where_the_clusters_backups_are() -> None:
+def test_archiver_uses_same_folder_as_backups() -> None:
     """One folder for both: a restore finds the WAL beside the backup that it belongs to."""
     cluster = ClusterIdentity(namespace="prod", name="orders", uid="u")
-    for prefix, wanted in (("", "prod/orders-74"), ("a", "a/prod/orders-74"), ("/a/b/", "a/b/prod/orders-74")):
+    for prefix, expected in (("", "prod/orders-74"), ("a", "a/prod/orders-74"), ("/a/b/", "a/b/prod/orders-74")):
         s3 = ArchiveConfig(
             cluster=cluster, store=StoreSpec(s3=S3Store(bucket="b", prefix=prefix)), pgdata="/", own_folder=True
         )
-        assert (archive_main._with_folder(s3, 74).s3 or pytest.fail("no bucket")).prefix == wanted
+        assert (archive_main._with_folder(s3, 74).s3 or pytest.fail("no bucket")).prefix == expected
         local = replace(s3, store=StoreSpec(local=LocalStore(path="/x", prefix=prefix)))
-        assert (archive_main._with_folder(local, 74).local or pytest.fail("no folder")).prefix == wanted
+        assert (archive_main._with_folder(local, 74).local or pytest.fail("no folder")).prefix == expected
         assert archive_main._with_folder(replace(s3, own_folder=False), 74) == s3.store
     assert store.folder("prod", "orders", "74") == "prod/orders-74"
 
@@ -413,7 +419,7 @@ def test_server_side_encryption_reaches_the_archiver_and_the_jobs():
     place = StoreLocation(store=b.cluster.spec.backup.stores[0], folder="f", key=None, cluster="orders")
     expected = ServerSideEncryption(algorithm="aws:kms", kms_key_id="alias/backups")
     assert store.spec(place).s3.encryption == expected
-    assert archiving._store(read(b).archive, "").s3.encryption == expected
+    assert archiving._store(agent_config(b).archive, "").s3.encryption == expected
     assert parse_store("s3://bucket/prefix?kms-key-id=alias/backups", None).s3.encryption == expected
 
 

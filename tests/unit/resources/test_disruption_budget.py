@@ -11,18 +11,18 @@ from matriarch.resources.claim import disruption_budget
 
 
 @pytest.mark.parametrize(
-    ("wanted", "there", "available"),
+    ("desired", "existing", "available"),
     [(3, 3, 2), (3, 2, 2), (1, 1, None), (2, 3, 2), (1, 2, 1)],
-    ids=["all", "one is lost", "a single one", "one stays although it is to leave", "the last that leaves"],
+    ids=["all", "one is lost", "single instance", "scaling down", "scaling down to one"],
 )
-def test_one_at_a_time(wanted: int, there: int, available: int | None) -> None:
+def test_budget_allows_one_disruption_at_a_time(desired: int, existing: int, available: int | None) -> None:
     cluster = DatabaseCluster.model_validate(
         {
             "apiVersion": "matriarch.dev/v1alpha1",
             "kind": "DatabaseCluster",
             "metadata": {"name": "orders", "namespace": "prod", "uid": "u", "generation": 1},
-            "spec": {"version": "17", "instances": wanted, "storage": {"size": "1Gi"}},
+            "spec": {"version": "17", "instances": desired, "storage": {"size": "1Gi"}},
         }
     )
-    made = disruption_budget(Blueprint(cluster, fill("orders", cluster.spec), "i", "IPv4", "i"), there)
-    assert (made["spec"]["minAvailable"] if made is not None else None) == available
+    budget = disruption_budget(Blueprint(cluster, fill("orders", cluster.spec), "i", "IPv4", "i"), existing)
+    assert (budget["spec"]["minAvailable"] if budget is not None else None) == available

@@ -44,13 +44,13 @@ def blueprint(pooler: dict[str, Any] | None, **spec: Any) -> Blueprint:
     return Blueprint(cluster, fill("orders", cluster.spec), "users/own:1", pooler_image="operators:1")
 
 
-def made(**asked: Any) -> dict[tuple[str, str], dict[str, Any]]:
-    return {(o["kind"], o["metadata"]["name"]): o for o in pooler(blueprint(asked))}
+def manifests(**options: Any) -> dict[tuple[str, str], dict[str, Any]]:
+    return {(o["kind"], o["metadata"]["name"]): o for o in pooler(blueprint(options))}
 
 
-def settings(**asked: Any) -> configparser.SectionProxy:
+def settings(**options: Any) -> configparser.SectionProxy:
     parser = configparser.ConfigParser(interpolation=None)
-    parser.read_string(made(**asked)["ConfigMap", "orders-pooler"]["data"]["pgbouncer-rw.ini"])
+    parser.read_string(manifests(**options)["ConfigMap", "orders-pooler"]["data"]["pgbouncer-rw.ini"])
     assert parser["databases"]["*"] == "host=orders-rw.prod.svc port=5432"
     return parser["pgbouncer"]
 
@@ -91,23 +91,23 @@ def test_both_sides_are_encrypted_and_the_server_is_checked_by_name() -> None:
     found = settings()
     assert found["server_tls_sslmode"] == "verify-full"
     assert found["client_tls_sslmode"] == "require"
-    assert found["auth_type"] == "md5", "which is SCRAM for who has such a verifier"
+    assert found["auth_type"] == "md5", "md5 uses SCRAM for roles with a SCRAM verifier"
     assert "admin_users" not in found
 
 
-@pytest.mark.parametrize(("mode", "doors"), [(None, {"rw"}), ("rw", {"rw"}), ("ro", {"ro"}), ("both", {"rw", "ro"})])
-def test_a_door_is_a_deployment_a_service_and_a_budget(mode: str | None, doors: set[str]) -> None:
-    found = made(**({"mode": mode} if mode else {}))
+@pytest.mark.parametrize(("mode", "services"), [(None, {"rw"}), ("rw", {"rw"}), ("ro", {"ro"}), ("both", {"rw", "ro"})])
+def test_each_mode_has_deployment_service_and_budget(mode: str | None, services: set[str]) -> None:
+    found = manifests(**({"mode": mode} if mode else {}))
     for kind in ("Deployment", "Service", "PodDisruptionBudget"):
-        assert {n for k, n in found if k == kind} == {f"orders-pooler-{d}" for d in doors}
+        assert {n for k, n in found if k == kind} == {f"orders-pooler-{d}" for d in services}
 
 
 def test_a_single_pod_has_no_budget_or_its_node_could_not_be_drained() -> None:
-    assert not [k for k in made(instances=1) if k[0] == "PodDisruptionBudget"]
+    assert not [k for k in manifests(instances=1) if k[0] == "PodDisruptionBudget"]
 
 
 def test_pods_are_restricted_spread_and_never_taken_for_instances() -> None:
-    template = made()["Deployment", "orders-pooler-rw"]["spec"]["template"]
+    template = manifests()["Deployment", "orders-pooler-rw"]["spec"]["template"]
     assert names.CLUSTER_LABEL not in template["metadata"]["labels"]
     assert not names.selector("orders").items() <= template["metadata"]["labels"].items()
     spec = template["spec"]
@@ -124,16 +124,16 @@ def test_pods_are_restricted_spread_and_never_taken_for_instances() -> None:
 
 
 def test_the_account_may_watch_only_its_slices_and_its_route() -> None:
-    rule, route = made(mode="both")["Role", "orders-pooler"]["rules"]
+    rule, route = manifests(mode="both")["Role", "orders-pooler"]["rules"]
     assert route == {**rule, "apiGroups": [""], "resources": ["secrets"], "resourceNames": ["orders-pooler-route"]}
     assert rule["resourceNames"] == ["orders-rw", "orders-ro"]
     assert set(rule["verbs"]) == {"get", "list", "watch"}
     assert rule["resources"] == ["endpointslices"]
 
 
-def test_another_template_is_seen_by_its_hash() -> None:
-    def stamp(**asked: Any) -> str:
-        return str(made(**asked)["Deployment", "orders-pooler-rw"]["metadata"]["annotations"][names.POD_HASH])
+def test_template_hash_ignores_reloadable_settings() -> None:
+    def stamp(**options: Any) -> str:
+        return str(manifests(**options)["Deployment", "orders-pooler-rw"]["metadata"]["annotations"][names.POD_HASH])
 
     for setting in ({"maxConnections": 20}, {"pauseTimeoutMilliseconds": 5000}):
         assert stamp() == stamp(**setting), "a running pooler and the agents read it again"
@@ -141,13 +141,13 @@ def test_another_template_is_seen_by_its_hash() -> None:
 
 
 @pytest.mark.parametrize(
-    ("asked", "pause"),
+    ("options", "pause"),
     [(None, None), ({}, 3000), ({"pauseTimeoutMilliseconds": 500}, 500), ({"poolMode": "session"}, None)],
 )
 def test_a_switchover_waits_for_transactions_and_not_for_sessions(
-    asked: dict[str, Any] | None, pause: int | None
+    options: dict[str, Any] | None, pause: int | None
 ) -> None:
-    document = json.loads(config(blueprint(asked), "orders-1")["data"][KEY])
+    document = json.loads(config(blueprint(options), "orders-1")["data"][KEY])
     assert document["pooler_pause"] == pause
 
 
@@ -163,7 +163,7 @@ def _secret(b: Blueprint, name: str = "orders-app") -> dict[str, str]:
 
 
 @pytest.mark.parametrize("field", ["uri-libpq", "service", "pooler-uri-libpq"])
-def test_libpq_s_fields_notice_a_silent_loss(field: str) -> None:
+def test_libpq_fields_detect_silent_connection_loss(field: str) -> None:
     text = _secret(blueprint({}))[field]
     for setting in ("tcp_user_timeout=2000", "keepalives=1", "keepalives_idle=2"):
         assert setting in text
@@ -180,18 +180,18 @@ def test_a_login_through_the_pooler_outlasts_a_hold() -> None:
         assert int(seconds) > HOLD
 
 
-def test_nobody_is_turned_away_while_writes_are_stopped() -> None:
-    """A full volume makes sessions read-only, which a client that insists on writing takes for a standby."""
+def test_clients_can_connect_while_writes_are_stopped() -> None:
+    """A full volume makes sessions read-only, so a client that requires read-write would reject the primary."""
     assert "target_session_attrs" not in _secret(blueprint({}))["uri-libpq"]
 
 
-def test_jdbc_s_fields_do_what_its_driver_can() -> None:
+def test_jdbc_fields_use_options_that_driver_supports() -> None:
     found = _secret(blueprint({}))
     for field in ("jdbc-uri", "pooler-jdbc-uri"):
         assert found[field].endswith("&sslmode=require&connectTimeout=2&tcpKeepAlive=true")
 
 
-def test_the_secret_leads_through_the_pooler_where_there_is_one() -> None:
+def test_app_secret_has_pooler_entries_only_with_pooler() -> None:
     both = _secret(blueprint({"mode": "both"}))
     assert both["pooler-uri"] == "postgresql://app:p%2Fw@orders-pooler-rw.prod.svc:5432/app"
     assert both["pooler-ro-host"] == "orders-pooler-ro.prod.svc"
@@ -201,7 +201,7 @@ def test_the_secret_leads_through_the_pooler_where_there_is_one() -> None:
     assert not [k for k in _secret(blueprint({}), "orders-superuser") if k.startswith("pooler")]
 
 
-def test_the_pooler_gets_in_when_clients_do() -> None:
+def test_pooler_is_admitted_only_when_clients_are() -> None:
     def rule(*, clients: bool) -> str:
         lines = render_hba(clients=clients).splitlines()
         return next(line.split()[-1] for line in lines if "matriarch_pooler" in line)
@@ -210,15 +210,15 @@ def test_the_pooler_gets_in_when_clients_do() -> None:
 
 
 def _condition(*poolers: Pooler) -> tuple[str, str, str]:
-    wish = DesiredCluster("orders", ("orders-1",), poolers=("orders-pooler-rw",))
+    desired = DesiredCluster("orders", ("orders-1",), poolers=("orders-pooler-rw",))
     found = cluster_conditions(
-        ClusterSnapshot(wish, (), poolers=poolers), Verdict(Readiness.READY, "A", "b"), datetime.now(UTC)
+        ClusterSnapshot(desired, (), poolers=poolers), Verdict(Readiness.READY, "A", "b"), datetime.now(UTC)
     )
     condition = next(c for c in found if c.type == "PoolerAvailable")
     return condition.status, condition.reason, condition.message
 
 
-def test_the_condition_says_whether_clients_get_in() -> None:
+def test_condition_reports_pooler_availability() -> None:
     assert _condition()[:2] == ("False", "NoPod")
     assert _condition(Pooler("orders-pooler-rw", 2, 0, 2))[:2] == ("False", "NoPod")
     assert _condition(Pooler("orders-pooler-rw", 2, 1, 2)) == (
@@ -229,14 +229,14 @@ def test_the_condition_says_whether_clients_get_in() -> None:
     assert _condition(Pooler("orders-pooler-rw", 2, 2, 2))[2] == "Connections are accepted by orders-pooler-rw."
 
 
-def test_the_library_is_always_asked_for_and_a_users_image_may_lack_it() -> None:
+def test_preloaded_libraries_may_be_missing_from_custom_image() -> None:
     assert PRELOAD[0] == SYNC_WAIT
     assert split_by_presence(PRELOAD, ["pg_stat_statements.so", "x.so"]) == (("pg_stat_statements",), (SYNC_WAIT, DOOR))
     assert split_by_presence(PRELOAD, [f"{name}.so" for name in PRELOAD]) == (PRELOAD, ())
 
 
 @pytest.mark.parametrize("level", ["error", "LOG", "fatal", "panic"])
-def test_what_hides_a_cancelled_wait_is_refused(level: str) -> None:
+def test_log_level_that_hides_cancelled_waits_is_refused(level: str) -> None:
     (found,) = validate({"log_min_messages": level}, "17")
     assert "cancelled waits for replication" in found.message
     assert validate({"log_min_messages": "warning"}, "17") == []
@@ -247,7 +247,7 @@ def test_the_objects_are_plain_data() -> None:
         assert yaml.safe_load(yaml.safe_dump(manifest)) == manifest
 
 
-async def test_files_that_could_not_be_read_again_are_tried_again(tmp_path: Path) -> None:
+async def test_failed_reload_is_retried(tmp_path: Path) -> None:
     file = tmp_path / "pgbouncer.ini"
     failures = [Unavailable("no answer within 2 s")]
     read = list[str]()
@@ -270,7 +270,7 @@ async def test_files_that_could_not_be_read_again_are_tried_again(tmp_path: Path
     assert read == ["new"]
 
 
-async def test_readers_find_a_pooler_that_met_the_replica_before(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_read_pooler_logs_in_when_replica_appears(monkeypatch: pytest.MonkeyPatch) -> None:
     """PgBouncer refuses the first login after a time without a replica."""
     done = list[str]()
 
@@ -289,11 +289,11 @@ async def test_readers_find_a_pooler_that_met_the_replica_before(monkeypatch: py
     pod = SimpleNamespace(
         env=env, gate=None, kube=SimpleNamespace(watch=watch), console=SimpleNamespace(query=query), endpoints=None
     )
-    await Process._service(pod)  # type: ignore[arg-type]  # all that it looks at
+    await Process._service(pod)  # type: ignore[arg-type]  # a minimal fake
     assert done == ["RECONNECT", "login", "RECONNECT"]
 
 
 def test_only_the_read_pooler_relies_on_a_short_tcp_timeout() -> None:
-    files = made(mode="both")["ConfigMap", "orders-pooler"]["data"]
+    files = manifests(mode="both")["ConfigMap", "orders-pooler"]["data"]
     timeouts = {name: re.findall(r"tcp_user_timeout = (\d+)", text) for name, text in files.items()}
     assert timeouts == {"pgbouncer-rw.ini": ["30000"], "pgbouncer-ro.ini": ["5000"]}

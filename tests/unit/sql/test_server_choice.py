@@ -1,4 +1,4 @@
-"""Which server a logical backup reads: one that is hours late makes an old backup, though it is a replica."""
+"""A logical backup avoids a replica that lags far behind, because the backup would be stale."""
 
 from __future__ import annotations
 
@@ -15,16 +15,16 @@ LATE = MAX_REPLAY_DELAY + 1
 
 
 @dataclass
-class Found:
-    """A server of a Service, that answers as told."""
+class FakeServer:
+    """A server behind a Service, with a given role and replay delay."""
 
     name: str
     role: str = "standby"
     delay: float = 0.0
     pin: bool = False
 
-    async def connect(self) -> Found:
-        if self.role == "away":
+    async def connect(self) -> FakeServer:
+        if self.role == "down":
             raise Unavailable(f"{self.name} does not answer")
         return self
 
@@ -35,22 +35,26 @@ class Found:
 
 
 @pytest.fixture(autouse=True)
-def answers(monkeypatch: pytest.MonkeyPatch) -> None:
-    async def look(session: Found) -> ServerFacts:
+def fake_server_facts(monkeypatch: pytest.MonkeyPatch) -> None:
+    async def read_facts(session: FakeServer) -> ServerFacts:
         return ServerFacts("17.6", 170006, "7", 1, cast(Any, session.role), None, None, False, session.delay)
 
-    monkeypatch.setattr(module, "read_server_facts", look)
+    monkeypatch.setattr(module, "read_server_facts", read_facts)
 
 
 @pytest.mark.parametrize(
-    ("servers", "prefer", "read"),
+    ("servers", "prefer", "expected"),
     [
-        pytest.param([Found("ro"), Found("rw", "primary")], "standby", "ro", id="a replica"),
-        pytest.param([Found("ro", delay=LATE), Found("rw", "primary")], "standby", "rw", id="one that is late"),
-        pytest.param([Found("ro", delay=LATE), Found("rw", "away")], "standby", "ro", id="and nobody else"),
-        pytest.param([Found("rw", "away"), Found("ro")], "primary", "ro", id="no primary"),
-        pytest.param([Found("ro", delay=LATE)], "any", "ro", id="whoever"),
+        pytest.param([FakeServer("ro"), FakeServer("rw", "primary")], "standby", "ro", id="a replica"),
+        pytest.param(
+            [FakeServer("ro", delay=LATE), FakeServer("rw", "primary")], "standby", "rw", id="lagging replica"
+        ),
+        pytest.param(
+            [FakeServer("ro", delay=LATE), FakeServer("rw", "down")], "standby", "ro", id="only a lagging replica"
+        ),
+        pytest.param([FakeServer("rw", "down"), FakeServer("ro")], "primary", "ro", id="no primary"),
+        pytest.param([FakeServer("ro", delay=LATE)], "any", "ro", id="no preference"),
     ],
 )
-async def test_the_one_that_is_read(servers: list[Found], prefer: Prefer, read: str) -> None:
-    assert cast(Any, await choose_server(cast(list[Server], servers), prefer)) == read
+async def test_choice_follows_preference_and_lag(servers: list[FakeServer], prefer: Prefer, expected: str) -> None:
+    assert cast(Any, await choose_server(cast(list[Server], servers), prefer)) == expected

@@ -26,7 +26,7 @@ from matriarch.sql.server import Server, explain_connect
         ("postgresql://a,b:5433/", {"host": "a,b", "port": "5432,5433"}, None),
     ],
 )
-def test_what_is_taken(url: str, expected: dict[str, str], password: str | None) -> None:
+def test_url_is_parsed_into_settings_and_password(url: str, expected: dict[str, str], password: str | None) -> None:
     found = Server.from_url(url)
     assert (dict(found.settings), found.password) == (expected, password)
 

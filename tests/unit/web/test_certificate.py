@@ -1,4 +1,4 @@
-"""The certificate that the REST API makes for itself, and a change of it under way."""
+"""The REST API's self-issued certificate, and its replacement while the server runs."""
 
 from __future__ import annotations
 
@@ -14,18 +14,18 @@ from matriarch.web.certificate import Tls, mounted_certificate, renew_if_due
 
 HOSTS = ["matriarch-web", "matriarch-web.matriarch-system.svc", "localhost"]
 NOW = datetime.now(UTC)
-NOTHING = dict.fromkeys(("ca.crt", "ca.key", "tls.crt", "tls.key"), "")
+EMPTY_SECRET = dict.fromkeys(("ca.crt", "ca.key", "tls.crt", "tls.key"), "")
 
 
-def test_it_is_made_once_and_then_stays() -> None:
-    made = renew_if_due(NOTHING, HOSTS, NOW)
-    assert made is not None
-    assert renew_if_due(made, HOSTS, NOW + timedelta(days=59)) is None
-    assert "PRIVATE" not in made["ca.crt"]
+def test_certificate_is_kept_until_renewal_is_due() -> None:
+    created = renew_if_due(EMPTY_SECRET, HOSTS, NOW)
+    assert created is not None
+    assert renew_if_due(created, HOSTS, NOW + timedelta(days=59)) is None
+    assert "PRIVATE" not in created["ca.crt"]
 
 
-def test_a_new_leaf_has_the_authority_that_callers_know() -> None:
-    first = renew_if_due(NOTHING, HOSTS, NOW) or {}
+def test_renewed_leaf_keeps_the_same_ca() -> None:
+    first = renew_if_due(EMPTY_SECRET, HOSTS, NOW) or {}
     for later in (
         renew_if_due(first, HOSTS, NOW + timedelta(days=61)),
         renew_if_due(first, [*HOSTS, "other"], NOW),
@@ -37,20 +37,20 @@ def test_a_new_leaf_has_the_authority_that_callers_know() -> None:
 
 
 @pytest.mark.parametrize("part", ["ca.crt", "ca.key"])
-def test_a_lost_authority_is_followed_by_another(part: str) -> None:
-    first = renew_if_due(NOTHING, HOSTS, NOW) or {}
+def test_damaged_ca_is_replaced(part: str) -> None:
+    first = renew_if_due(EMPTY_SECRET, HOSTS, NOW) or {}
     for damaged in ({**first, part: ""}, {**first, part: "x"}):
         later = renew_if_due(damaged, HOSTS, NOW)
         assert later is not None
         assert later["ca.crt"] not in ("", "x", first["ca.crt"])
 
 
-async def _met(tls: Tls, authority: str, host: str | None) -> str:
-    """The fingerprint that a new caller sees; `host` None: he calls an address, and says no name."""
+async def _served_fingerprint(tls: Tls, ca: str, host: str | None) -> str:
+    """Return the fingerprint that a new client sees. Without `host`, the client sends no server name."""
     server = await asyncio.start_server(lambda _, writer: writer.close(), "127.0.0.1", 0, ssl=tls.context)
     async with server:
         port = server.sockets[0].getsockname()[1]
-        context = ssl.create_default_context(cadata=authority)
+        context = ssl.create_default_context(cadata=ca)
         context.check_hostname = host is not None
         context.verify_flags |= ssl.VERIFY_X509_STRICT  # as newer clients do
         _, writer = await asyncio.open_connection("127.0.0.1", port, ssl=context, server_hostname=host or "")
@@ -63,21 +63,21 @@ async def _met(tls: Tls, authority: str, host: str | None) -> str:
 
 
 @pytest.mark.parametrize("host", ["localhost", None])
-async def test_new_connections_get_the_newest(tmp_path: Path, host: str | None) -> None:
-    """As a mounted Secret changes."""
+async def test_new_connections_get_the_newest_certificate(tmp_path: Path, host: str | None) -> None:
+    """Simulates updates of a mounted Secret."""
     tls = Tls()
     source = mounted_certificate(tmp_path)
-    data = renew_if_due(NOTHING, HOSTS, NOW) or {}
+    data = renew_if_due(EMPTY_SECRET, HOSTS, NOW) or {}
     seen = []
     for _ in range(2):
         (tmp_path / "tls.crt").write_text(data["tls.crt"])
         (tmp_path / "tls.key").write_text(data["tls.key"])
         tls.take(await source())
-        seen.append(await _met(tls, data["ca.crt"], host))
+        seen.append(await _served_fingerprint(tls, data["ca.crt"], host))
         data = renew_if_due({**data, "tls.crt": ""}, HOSTS, NOW) or {}
     assert len(set(seen)) == 2
 
-    (tmp_path / "tls.crt").write_text(data["tls.crt"])  # the other half is not there yet
+    (tmp_path / "tls.crt").write_text(data["tls.crt"])  # the matching key has not been written yet
     with pytest.raises(ssl.SSLError):
         tls.take(await source())
-    assert await _met(tls, data["ca.crt"], host) == seen[-1]
+    assert await _served_fingerprint(tls, data["ca.crt"], host) == seen[-1]

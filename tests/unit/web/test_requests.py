@@ -1,4 +1,4 @@
-"""What the REST API takes, and the resources that come of it."""
+"""Parsing of REST API requests, and the resources created from them."""
 
 from __future__ import annotations
 
@@ -19,12 +19,12 @@ from matriarch.web.requests import backup_for, parse_request, restore_for
 NOW = datetime(2026, 3, 1, 2, 0, 0, tzinfo=UTC)
 
 
-def order(query: dict[str, str] | None = None, key: str | None = None, **body: Any) -> requests.ResourceRequest:
+def make_request(query: dict[str, str] | None = None, key: str | None = None, **body: Any) -> requests.ResourceRequest:
     return parse_request(json.dumps(body).encode(), query or {}, key)
 
 
 @pytest.mark.parametrize(
-    ("body", "said"),
+    ("body", "message"),
     [
         pytest.param(b"", "not valid JSON", id="nothing"),
         pytest.param(b"{'action': 'create'}", "not valid JSON", id="Python's quotes"),
@@ -39,47 +39,49 @@ def order(query: dict[str, str] | None = None, key: str | None = None, **body: A
             b'{"action": "create", "backupId": "a"}', "create has no field backupId", id="of the other action"
         ),
         pytest.param(
-            b'{"action": "create", "method": "fast"}', "method must be logical or physical", id="no such word"
+            b'{"action": "create", "method": "fast"}', "method must be logical or physical", id="unknown method"
         ),
         pytest.param(b'{"action": "create", "jobs": "4"}', "jobs must be an integer", id="text for a number"),
         pytest.param(b'{"action": "create", "jobs": true}', "jobs must be an integer", id="true is no number"),
         pytest.param(b'{"action": "create", "cluster": "../x"}', "cluster is not a valid", id="a path"),
         pytest.param(b'{"action": "create", "namespace": ""}', "namespace is not a valid", id="an empty name"),
-        pytest.param(b'{"action": "restore"}', "restore needs backupId", id="what to restore"),
+        pytest.param(b'{"action": "restore"}', "restore needs backupId", id="missing backupId"),
     ],
 )
-def test_what_is_wrong_is_said_in_one_sentence(body: bytes, said: str) -> None:
-    with pytest.raises(Refused, match=said) as error:
+def test_bad_request_is_explained_in_one_sentence(body: bytes, message: str) -> None:
+    with pytest.raises(Refused, match=message) as error:
         parse_request(body, {}, None)
     assert str(error.value).endswith(".")
     assert error.value.reason == "BadRequest"
 
 
-def test_the_url_says_where_as_well_as_the_body() -> None:
-    assert order({"cluster": "orders"}, action="create").given == {"cluster": "orders"}
-    assert order({"cluster": "orders"}, action="create", cluster="orders").given == {"cluster": "orders"}
+def test_query_and_body_must_agree_on_cluster() -> None:
+    assert make_request({"cluster": "orders"}, action="create").given == {"cluster": "orders"}
+    assert make_request({"cluster": "orders"}, action="create", cluster="orders").given == {"cluster": "orders"}
     with pytest.raises(Refused, match="a different value in the body"):
-        order({"cluster": "orders"}, action="restore", backupId="a", cluster="shop")
+        make_request({"cluster": "orders"}, action="restore", backupId="a", cluster="shop")
     with pytest.raises(Refused, match="Unknown parameter clutser"):
-        order({"clutser": "orders"}, action="create")
+        make_request({"clutser": "orders"}, action="create")
 
 
-def test_a_backup_has_what_was_asked_for() -> None:
-    asked = order(action="create", namespace="prod", method="physical", store="offsite", incremental={}, maxRate="20Mi")
-    spec = backup_for(asked, "orders")
+def test_backup_spec_has_requested_fields() -> None:
+    request = make_request(
+        action="create", namespace="prod", method="physical", store="offsite", incremental={}, maxRate="20Mi"
+    )
+    spec = backup_for(request, "orders")
     assert spec == {
         "cluster": "orders", "method": "physical", "store": "offsite", "incremental": {}, "maxRate": "20Mi",
     }  # fmt: skip
     BackupSpec.model_validate(spec)
 
 
-def test_every_field_of_a_create_is_one_of_a_backup() -> None:
+def test_create_fields_exist_in_backup_spec() -> None:
     known = {field.alias for field in BackupSpec.model_fields.values()}
     assert set(requests.CREATE) - {"namespace"} <= known
 
 
-def test_a_restore_without_more_is_the_whole_procedure_in_place() -> None:
-    spec = restore_for(order(action="restore", backupId="x"), "orders", "nightly")
+def test_restore_is_in_place_by_default() -> None:
+    spec = restore_for(make_request(action="restore", backupId="x"), "orders", "nightly")
     assert spec == {
         "source": {"backup": {"name": "nightly"}}, "target": {"cluster": "orders"}, "inPlace": {"confirm": "orders"},
     }  # fmt: skip
@@ -87,14 +89,14 @@ def test_a_restore_without_more_is_the_whole_procedure_in_place() -> None:
 
 
 def test_a_restore_in_place_stops_the_application() -> None:
-    asked = order(
+    request = make_request(
         action="restore",
         backupId="x",
         application={"app": "shop"},
         skipSafetyBackup=True,
         recoveryTarget={"to": "latest"},
     )
-    spec = restore_for(asked, "orders", "files")
+    spec = restore_for(request, "orders", "files")
     assert spec["inPlace"] == {
         "confirm": "orders", "applicationSelector": {"matchLabels": {"app": "shop"}}, "skipSafetyBackup": True,
     }  # fmt: skip
@@ -102,36 +104,36 @@ def test_a_restore_in_place_stops_the_application() -> None:
 
 
 def test_a_restore_into_a_new_cluster_replaces_nothing() -> None:
-    asked = order(action="restore", backupId="x", target="copy", overrides={"instances": 1}, maxRate="50Mi")
-    assert restore_for(asked, "orders", "nightly") == {
+    request = make_request(action="restore", backupId="x", target="copy", overrides={"instances": 1}, maxRate="50Mi")
+    assert restore_for(request, "orders", "nightly") == {
         "source": {"backup": {"name": "nightly"}},
         "target": {"cluster": "copy", "overrides": {"instances": 1}},
         "maxRate": "50Mi",
     }
-    assert asked.new_name("orders", NOW).startswith("copy-20260301-020000-")
+    assert request.new_name("orders", NOW).startswith("copy-20260301-020000-")
 
 
 @pytest.mark.parametrize(
     "fields",
     [{"target": "copy", "application": {"app": "a"}}, {"target": "c", "skipSafetyBackup": True}, {"overrides": {}}],
 )
-def test_what_belongs_to_the_other_way_is_refused(fields: dict[str, Any]) -> None:
+def test_fields_of_other_restore_mode_are_refused(fields: dict[str, Any]) -> None:
     with pytest.raises(Refused, match="is not allowed here"):
-        restore_for(order(action="restore", backupId="x", **fields), "orders", "nightly")
+        restore_for(make_request(action="restore", backupId="x", **fields), "orders", "nightly")
 
 
-def test_a_key_makes_one_resource_and_only_for_one_request() -> None:
-    first, again = (order(action="create", key="a", method="logical") for _ in range(2))
-    other = order(action="create", key="a", method="physical")
+def test_idempotency_key_identifies_one_request() -> None:
+    first, again = (make_request(action="create", key="a", method="logical") for _ in range(2))
+    other = make_request(action="create", key="a", method="physical")
     assert first.kept_name == again.kept_name == other.kept_name
-    assert order(action="create", key="b").kept_name != first.kept_name
+    assert make_request(action="create", key="b").kept_name != first.kept_name
     made = requests.resource(first, "prod", first.kept_name or "", backup_for(first, "orders"))
     assert requests.check_same_request(made, again) is made
     with pytest.raises(Refused, match="use a new key") as error:
         requests.check_same_request(made, other)
     assert error.value.reason == "KeyReused"
     with pytest.raises(Refused, match="Idempotency-Key"):
-        order(action="create", key="ä")
+        make_request(action="create", key="ä")
 
 
 @pytest.mark.parametrize(
@@ -141,13 +143,13 @@ def test_a_key_makes_one_resource_and_only_for_one_request() -> None:
         ("bearer  abc", "abc"),
         (None, None),
         ("", None),
-        ("Bearer ", None),  # an empty one would make an anonymous call of it
+        ("Bearer ", None),  # an empty token would make the call anonymous
         ("Basic YTpi", None),
         ("Bearer a b", None),
         ("Bearer a\nX-Remote-User: admin", None),
     ],
 )
-def test_only_what_can_be_a_token_is_handed_on(header: str | None, token: str | None) -> None:
+def test_only_well_formed_bearer_token_is_forwarded(header: str | None, token: str | None) -> None:
     assert bearer(header) == token
 
 
@@ -160,7 +162,7 @@ def claim(claims: object) -> str:
     [
         (claim({"kubernetes.io": {"namespace": "prod"}}), "prod"),
         (claim({"kubernetes.io/serviceaccount/namespace": "old"}), "old"),
-        (claim({"sub": "somebody"}), None),
+        (claim({"sub": "jane"}), None),
         (claim({"kubernetes.io": ["prod"]}), None),
         (claim({"kubernetes.io": {"namespace": 7}}), None),
         (claim("text"), None),
@@ -169,5 +171,5 @@ def claim(claims: object) -> str:
         ("a.ä.c", None),
     ],
 )
-def test_a_token_tells_where_its_account_is_at_home(token: str, namespace: str | None) -> None:
+def test_namespace_is_read_from_service_account_token(token: str, namespace: str | None) -> None:
     assert token_namespace(token) == namespace

@@ -1,4 +1,4 @@
-"""What the REST API says of resources, in the form that docs/reference/openapi.json promises."""
+"""REST API responses, and their conformance to docs/reference/openapi.json."""
 
 from __future__ import annotations
 
@@ -26,15 +26,15 @@ def conforms(value: Any, schema: dict[str, Any], at: str = "") -> None:
     assert type(value) in {TYPES[name] for name in types}, f"{at}: {value!r} is no {types}"
     if isinstance(value, dict):
         assert list(value) == schema["required"] == list(schema["properties"]), at
-        for name, one in value.items():
-            conforms(one, schema["properties"][name], f"{at}.{name}")
+        for name, item in value.items():
+            conforms(item, schema["properties"][name], f"{at}.{name}")
     if isinstance(value, list):
-        for one in value:
-            conforms(one, schema["items"], f"{at}[]")
+        for item in value:
+            conforms(item, schema["items"], f"{at}[]")
 
 
-def backup(name: str, made: str, **status: Any) -> dict[str, Any]:
-    metadata = {"name": name, "namespace": "prod", "creationTimestamp": made}
+def backup(name: str, created: str, **status: Any) -> dict[str, Any]:
+    metadata = {"name": name, "namespace": "prod", "creationTimestamp": created}
     return {"kind": "Backup", "metadata": metadata, "spec": {"cluster": "orders"}, "status": status}
 
 
@@ -59,7 +59,7 @@ SCHEDULE = {
 }
 
 
-def test_backups_come_newest_first_and_no_more_than_asked_for() -> None:
+def test_backups_are_listed_newest_first_up_to_limit() -> None:
     found = responses.backups([OLD, FRESH, NEW], [], [SCHEDULE], 100)
     conforms(found, openapi.schema_of(models.Backups))
     assert [b["name"] for b in found["backups"]] == ["fresh", "new", "old"]
@@ -67,7 +67,7 @@ def test_backups_come_newest_first_and_no_more_than_asked_for() -> None:
     assert (few["total"], [b["name"] for b in few["backups"]]) == (3, ["fresh", "new"])
 
 
-def test_a_backup_tells_what_a_person_wants_to_know() -> None:
+def test_backup_includes_verification_expiry_and_progress() -> None:
     *_, found = responses.backups([OLD, NEW], [], [SCHEDULE], 100)["backups"]
     assert (found["verified"], found["suspect"], found["expires"]) == (True, False, "2026-03-31T02:00:00Z")
     assert (found["store"], found["method"], found["progress"]) == ("offsite", "logical", None)
@@ -75,7 +75,7 @@ def test_a_backup_tells_what_a_person_wants_to_know() -> None:
     assert responses.backup(NEW)["progress"]["percent"] == 40
 
 
-def test_a_restore_tells_its_steps() -> None:
+def test_restore_includes_steps_and_error() -> None:
     obj = {
         "kind": "Restore",
         "metadata": {"name": "back", "namespace": "prod", "creationTimestamp": "2026-03-02T01:00:00Z"},
@@ -95,43 +95,45 @@ def test_a_restore_tells_its_steps() -> None:
 
 def cluster(*conditions: tuple[str, str], **status: Any) -> dict[str, Any]:
     found = [
-        {"type": kind, "status": state, "reason": "R", "message": f"{kind} said so."} for kind, state in conditions
+        {"type": kind, "status": state, "reason": "R", "message": f"{kind} message."} for kind, state in conditions
     ]
     return {"metadata": {"name": "orders", "namespace": "prod"}, "status": {"conditions": found, **status}}
 
 
-WELL = ("BackupHealthy", "True")
+HEALTHY = ("BackupHealthy", "True")
 
 
 @pytest.mark.parametrize(
-    ("obj", "healthy", "said"),
+    ("obj", "healthy", "message"),
     [
-        pytest.param(cluster(WELL), True, "BackupHealthy said so", id="well"),
-        pytest.param(cluster(("BackupHealthy", "False")), False, "BackupHealthy said so", id="overdue or failed"),
-        pytest.param(cluster(("BackupHealthy", "Unknown")), False, "not known yet", id="unknown is not well"),
+        pytest.param(cluster(HEALTHY), True, "BackupHealthy message", id="healthy"),
+        pytest.param(cluster(("BackupHealthy", "False")), False, "BackupHealthy message", id="overdue or failed"),
+        pytest.param(cluster(("BackupHealthy", "Unknown")), False, "not known yet", id="unknown is not healthy"),
         pytest.param({"metadata": {"name": "orders", "namespace": "prod"}}, False, "not known yet", id="new"),
-        pytest.param(cluster(WELL, ("ArchivingWal", "False")), False, "ArchivingWal said so", id="WAL stays behind"),
-        pytest.param(cluster(WELL, ("StoreIntact", "False")), False, "StoreIntact said so", id="a store lost some"),
-        pytest.param(cluster(WELL, ("WalContinuous", "False")), False, "WalContinuous said so", id="WAL is missing"),
-        pytest.param(cluster(WELL, ("BackupsEncrypted", "False")), True, "BackupHealthy", id="plain, as the spec says"),
-        pytest.param(cluster(WELL, ("Ready", "False")), True, "BackupHealthy", id="not about backups"),
+        pytest.param(cluster(HEALTHY, ("ArchivingWal", "False")), False, "ArchivingWal message", id="WAL stays behind"),
+        pytest.param(cluster(HEALTHY, ("StoreIntact", "False")), False, "StoreIntact message", id="a store lost some"),
+        pytest.param(cluster(HEALTHY, ("WalContinuous", "False")), False, "WalContinuous message", id="WAL is missing"),
+        pytest.param(
+            cluster(HEALTHY, ("BackupsEncrypted", "False")), True, "BackupHealthy", id="unencrypted by choice"
+        ),
+        pytest.param(cluster(HEALTHY, ("Ready", "False")), True, "BackupHealthy", id="not about backups"),
     ],
 )
-def test_health_is_what_the_conditions_say(obj: dict[str, Any], healthy: bool, said: str) -> None:
+def test_health_follows_backup_conditions(obj: dict[str, Any], healthy: bool, message: str) -> None:
     found = responses.health(obj, [SCHEDULE], NOW)
     conforms(found, openapi.schema_of(models.Health))
     assert found["healthy"] is healthy
-    assert said in found["message"]
+    assert message in found["message"]
 
 
-def test_an_operator_that_does_not_work_is_no_health() -> None:
-    """Conditions stand as they were written last: only the time of the next run moves on by itself."""
-    assert responses.health(cluster(WELL), [SCHEDULE], datetime(2026, 3, 3, 2, 10, tzinfo=UTC))["healthy"]
-    late = responses.health(cluster(WELL), [SCHEDULE], datetime(2026, 3, 3, 2, 20, tzinfo=UTC))
+def test_stopped_operator_is_reported_as_unhealthy() -> None:
+    """Without an operator the conditions go stale, so only an overdue next run reveals the problem."""
+    assert responses.health(cluster(HEALTHY), [SCHEDULE], datetime(2026, 3, 3, 2, 10, tzinfo=UTC))["healthy"]
+    late = responses.health(cluster(HEALTHY), [SCHEDULE], datetime(2026, 3, 3, 2, 20, tzinfo=UTC))
     assert not late["healthy"]
     assert "nightly" in late["message"]
-    asleep = {**SCHEDULE, "spec": {"cluster": "orders", "suspend": True}}
-    assert responses.health(cluster(WELL), [asleep], datetime(2026, 3, 4, tzinfo=UTC))["healthy"]
+    suspended = {**SCHEDULE, "spec": {"cluster": "orders", "suspend": True}}
+    assert responses.health(cluster(HEALTHY), [suspended], datetime(2026, 3, 4, tzinfo=UTC))["healthy"]
 
 
 def test_health_has_the_times() -> None:
@@ -141,7 +143,7 @@ def test_health_has_the_times() -> None:
         "lastFailureAt": "2026-02-01T02:00:00Z",
     }
     archive = {"lastStoredAt": "2026-03-02T01:59:00Z", "pending": 0}
-    found = responses.health(cluster(WELL, backup=backup_status, walArchive=archive), [SCHEDULE], NOW)
+    found = responses.health(cluster(HEALTHY, backup=backup_status, walArchive=archive), [SCHEDULE], NOW)
     conforms(found, openapi.schema_of(models.Health))
     assert found["lastSuccess"] == {"at": "2026-03-01T02:00:00Z", "ageSeconds": 86400, "backupId": "b.sql"}
     assert found["nextRun"] == {"at": "2026-03-03T02:00:00Z", "schedule": "nightly"}
@@ -153,14 +155,14 @@ def status_of(code: int, **more: Any) -> Any:
 
 
 @pytest.mark.parametrize(
-    ("error", "status", "reason", "said"),
+    ("error", "status", "reason", "message"),
     [
         pytest.param(status_of(403), 403, "Because", "its own words", id="403"),
         pytest.param(status_of(404), 404, "Because", "its own words", id="404"),
         pytest.param(status_of(409), 409, "Because", "its own words", id="409"),
         pytest.param(status_of(422), 422, "Because", "its own words", id="422"),
         pytest.param(status_of(401), 401, "Unauthorized", "token is invalid", id="401"),
-        pytest.param(status_of(503), 502, "Unavailable", "its own words", id="away is not unhealthy"),
+        pytest.param(status_of(503), 502, "Unavailable", "its own words", id="unavailable differs from unhealthy"),
         pytest.param(status_of(500, message="failed calling webhook"), 502, "Unavailable", "webhook", id="webhook"),
         pytest.param(Unavailable("no answer"), 502, "Unavailable", "no answer", id="no answer"),
         pytest.param(Unauthorized("Send one."), 401, "Unauthorized", "Send one", id="no token"),
@@ -168,15 +170,15 @@ def status_of(code: int, **more: Any) -> Any:
         pytest.param(Refused("a", reason="BackupNotFound"), 404, "BackupNotFound", "a", id="no such backup"),
     ],
 )
-def test_a_refusal_keeps_its_code_and_its_words(error: Any, status: int, reason: str, said: str) -> None:
+def test_errors_map_to_status_reason_and_message(error: Any, status: int, reason: str, message: str) -> None:
     answer = error_response(error)
     assert answer.status == status
     assert f'"reason": "{reason}"' in str(answer.text)
-    assert said in str(answer.text)
+    assert message in str(answer.text)
     assert ("WWW-Authenticate" in answer.headers) == (status == 401)
 
 
-def test_a_cluster_is_chosen_only_where_there_is_no_choice() -> None:
+def test_cluster_is_implied_only_if_there_is_exactly_one() -> None:
     assert only_cluster(["orders"], "prod") == "orders"
     with pytest.raises(Refused, match=r"2 clusters \(orders, shop\): set the cluster parameter"):
         only_cluster(["orders", "shop"], "prod")
@@ -184,6 +186,6 @@ def test_a_cluster_is_chosen_only_where_there_is_no_choice() -> None:
         only_cluster([], "prod")
 
 
-def test_the_description_is_what_the_sources_say() -> None:
+def test_openapi_document_is_up_to_date() -> None:
     """After a change: `python -m dev.generate.openapi`."""
     assert openapi.PATH.read_text(encoding="utf-8") == openapi.text()

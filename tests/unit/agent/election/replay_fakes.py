@@ -22,7 +22,10 @@ END = 8 << 30
 
 
 def herd_of(monkeypatch: pytest.MonkeyPatch, *, b: int, c: int = 0, more: int = 0) -> Herd:
-    """`b` and `c`: bytes that these have to replay; `more`: bytes that B alone received. Their holder is gone."""
+    """Return a cluster that has lost its primary.
+
+    `b` and `c` are the bytes that B and C have yet to replay. `more` is the number of bytes that only B received.
+    """
     herd = Herd(monkeypatch, replace(QUORUM, voters=(B, C), k=1), b=END + more, c=END)
     herd.b.server.replayed, herd.c.server.replayed = END + more - b, END - c  # type: ignore[attr-defined]
     herd.now += 10 * SECOND
@@ -33,14 +36,14 @@ def sender(replayed: int, sent: int = END) -> WalSender:
     return WalSender(1, STREAM_ROLE, str(B), "10.0.0.2", "streaming", sent, sent, replayed, None, datetime.now(UTC))
 
 
-def primary(looks: Sequence[WalSender], lease: LeaseState = QUORUM, frozen: Sequence[str] = ()) -> Any:
-    """`looks` has the result of each poll of pg_stat_replication. The last one repeats."""
-    left = list(looks)
+def primary(polls: Sequence[WalSender], lease: LeaseState = QUORUM, frozen: Sequence[str] = ()) -> Any:
+    """Return a primary whose polls of pg_stat_replication yield `polls` in turn. The last result repeats."""
+    remaining = list(polls)
 
     async def replication() -> list[WalSender]:
-        return [left.pop(0) if len(left) > 1 else left[0]]
+        return [remaining.pop(0) if len(remaining) > 1 else remaining[0]]
 
-    async def look() -> Any:
+    async def poll() -> Any:
         return SimpleNamespace(flushed_lsn=END)
 
     return FakeInstance(
@@ -48,7 +51,7 @@ def primary(looks: Sequence[WalSender], lease: LeaseState = QUORUM, frozen: Sequ
         me=A,
         is_holder=True,
         server_role="primary",
-        poll_postgres=look,
+        poll_postgres=poll,
         env=SimpleNamespace(instance="orders-1"),
         server=FakeServer(replication=replication),
         primary=PrimaryState(switchover={}),

@@ -1,4 +1,4 @@
-"""Elections from suspicion to swap, among members that talk to each other directly and share a Lease and a clock."""
+"""Elections, from suspicion to the Lease swap, among in-process members that share a Lease and a clock."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ from matriarch.postgres.timeline import WalPosition
 from tests.unit.support.herd import ASYNC, QUORUM, WAL, A, Api, B, C, Herd
 
 
-async def test_in_mode_async_nobody_stands_before_the_lease_is_over(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_async_mode_starts_no_election_before_lease_expires(monkeypatch: pytest.MonkeyPatch) -> None:
     herd = Herd(monkeypatch, ASYNC)
     herd.now += ASYNC_LEASE - 1
     assert not should_start_election(herd.b).yes
@@ -39,8 +39,8 @@ async def test_in_mode_async_nobody_stands_before_the_lease_is_over(monkeypatch:
     assert herd.api.state.loss == Loss(6, A, WalPosition(1, WAL), WalPosition(1, WAL))
 
 
-async def test_after_an_outage_of_the_api_server_the_holder_comes_first(monkeypatch: pytest.MonkeyPatch) -> None:
-    """It ended itself and has all its writes: whoever is elected may lack some."""
+async def test_primary_gets_time_to_renew_after_api_server_outage(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The primary fenced itself and has all its writes, whereas an elected replica may lack some."""
     herd = Herd(monkeypatch, ASYNC)
     herd.api.down = True
     for _ in range(6):
@@ -54,7 +54,7 @@ async def test_after_an_outage_of_the_api_server_the_holder_comes_first(monkeypa
     assert await run_election(herd.b) is not None
 
 
-async def test_one_read_that_failed_is_no_outage(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_single_failed_read_is_not_an_outage(monkeypatch: pytest.MonkeyPatch) -> None:
     herd = Herd(monkeypatch, ASYNC)
     herd.now += ASYNC_LEASE
     herd.api.down = True
@@ -64,7 +64,7 @@ async def test_one_read_that_failed_is_no_outage(monkeypatch: pytest.MonkeyPatch
     assert await run_election(herd.b) is not None
 
 
-async def test_a_renewal_that_was_not_seen_is_found_by_the_read(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_reading_the_lease_finds_a_missed_renewal(monkeypatch: pytest.MonkeyPatch) -> None:
     herd = Herd(monkeypatch, ASYNC)
     herd.now += ASYNC_LEASE
     herd.api.write(replace(ASYNC, wal=WalPosition(1, WAL + 8)), "t1")  # its watch hangs
@@ -73,7 +73,7 @@ async def test_a_renewal_that_was_not_seen_is_found_by_the_read(monkeypatch: pyt
     assert herd.api.state.holder == A
 
 
-async def test_a_renewal_right_before_the_swap_makes_it_void(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_renewal_just_before_swap_cancels_async_election(monkeypatch: pytest.MonkeyPatch) -> None:
     herd = Herd(monkeypatch, ASYNC)
     herd.now += ASYNC_LEASE
     herd.api.before = lambda: herd.api.write(ASYNC, "t1")
@@ -82,7 +82,7 @@ async def test_a_renewal_right_before_the_swap_makes_it_void(monkeypatch: pytest
     assert herd.api.state.holder == A
 
 
-async def test_who_holds_more_wins_although_another_begins(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_replica_with_more_wal_wins_when_another_starts_the_election(monkeypatch: pytest.MonkeyPatch) -> None:
     herd = Herd(monkeypatch, ASYNC, b=WAL - 4096, c=WAL)
     herd.now += ASYNC_LEASE
     with pytest.raises(ElectionDeferred, match="orders-3 was asked to run for election"):
@@ -91,29 +91,29 @@ async def test_who_holds_more_wins_although_another_begins(monkeypatch: pytest.M
     assert herd.api.state.holder == C
 
 
-async def test_who_saw_the_last_renewal_a_little_later_is_waited_for(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_candidate_waits_for_replica_that_saw_last_renewal_later(monkeypatch: pytest.MonkeyPatch) -> None:
     herd = Herd(monkeypatch, ASYNC, b=WAL - 4096, c=WAL)
     herd.now += ASYNC_LEASE
     herd.c.leases.renewal_seen += SECOND // 100
-    with pytest.raises(ElectionDeferred, match="orders-3 has more WAL") as why:
+    with pytest.raises(ElectionDeferred, match="orders-3 has more WAL") as deferred:
         await run_election(herd.b)
-    assert why.value.wait == pytest.approx(0.01)
+    assert deferred.value.wait == pytest.approx(0.01)
 
 
-async def test_who_lacks_too_much_is_not_elected_and_says_so(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_replica_that_lags_too_far_is_not_elected_and_reports_why(monkeypatch: pytest.MonkeyPatch) -> None:
     herd = Herd(monkeypatch, ASYNC, b=WAL - MAX_ASYNC_LAG - 1)
     herd.silent = {"orders-3"}
     herd.b.heartbeat.hear(c=PeerView("orders-3", heard=herd.now))  # type: ignore[attr-defined]
     herd.now += ASYNC_LEASE
-    with pytest.raises(ElectionDeferred) as why:
+    with pytest.raises(ElectionDeferred) as deferred:
         await run_election(herd.b)
-    assert str(why.value) == (
+    assert str(deferred.value) == (
         "no quorum: 0 of 1 voters would promise; orders-2: it lacks 16 MiB of WAL; orders-3 last seen 15 s ago"
     )
     assert herd.api.state.holder == A
 
 
-async def test_a_hand_over_is_checked_by_who_takes_it(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_recipient_validates_handed_over_election(monkeypatch: pytest.MonkeyPatch) -> None:
     herd = Herd(monkeypatch, ASYNC)
     herd.now += ASYNC_LEASE
     herd.c.leases.renewal_seen = herd.now
@@ -124,27 +124,27 @@ async def test_a_hand_over_is_checked_by_who_takes_it(monkeypatch: pytest.Monkey
     assert herd.api.state.holder == A
 
 
-async def test_in_mode_quorum_one_that_is_silent_is_named(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_quorum_failure_names_the_silent_voter(monkeypatch: pytest.MonkeyPatch) -> None:
     herd = Herd(monkeypatch, replace(QUORUM, voters=(B, C), k=1))
     herd.silent = {"orders-3"}
     herd.b.heartbeat.hear(c=PeerView("orders-3", heard=herd.now - 10 * SECOND))  # type: ignore[attr-defined]
     herd.now += 2 * SECOND
-    with pytest.raises(ElectionDeferred) as why:
+    with pytest.raises(ElectionDeferred) as deferred:
         await run_election(herd.b)
-    assert str(why.value) == "no quorum: 1 of 2 voters answered; orders-3 last seen 12 s ago"
+    assert str(deferred.value) == "no quorum: 1 of 2 voters answered; orders-3 last seen 12 s ago"
 
 
-async def test_a_lease_of_which_a_voter_knows_a_newer_one_elects_nobody(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_election_is_deferred_if_voter_knows_newer_lease(monkeypatch: pytest.MonkeyPatch) -> None:
     herd = Herd(monkeypatch, QUORUM)
     herd.c.leases.state = replace(QUORUM, epoch=9, holder=C, voters=(A, B), claimed=4)
     herd.now += 10 * SECOND
     with pytest.raises(ElectionDeferred, match="a peer reports epoch 9"):
         await run_election(herd.b)
-    assert herd.b.election.promised == 0, "half an election costs a good standby"
+    assert herd.b.election.promised == 0, "an abandoned election would disconnect a healthy standby"
     assert herd.api.state.holder == A
 
 
-async def test_in_mode_quorum_two_win_as_ever(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_two_voters_elect_a_primary_in_quorum_mode(monkeypatch: pytest.MonkeyPatch) -> None:
     herd = Herd(monkeypatch, QUORUM)
     herd.now += 10 * SECOND
     assert await run_election(herd.b) is not None
@@ -158,7 +158,7 @@ async def test_in_mode_quorum_two_win_as_ever(monkeypatch: pytest.MonkeyPatch) -
 async def test_with_durability_preferred_a_replica_that_answers_is_kept_as_a_voter(
     monkeypatch: pytest.MonkeyPatch, silent: tuple[str, ...], mode: str
 ) -> None:
-    """Both were asked to have each commit. The lost primary, which counts as the second now, is not waited for."""
+    """Commits needed both replicas. The winner does not wait for the lost primary, which is now the second voter."""
     herd = Herd(monkeypatch, replace(QUORUM, k=2))
     herd.silent |= set(silent)
     herd.b.config = replace(herd.b.config, number=2, asynchronous=False)  # type: ignore[type-var]
@@ -169,7 +169,7 @@ async def test_with_durability_preferred_a_replica_that_answers_is_kept_as_a_vot
 
 
 async def test_reads_wait_for_a_renewal_that_came_right_before_the_swap(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Whoever sent it may serve for as long as it lasts, and the swap goes through it."""
+    """The swap succeeds despite the renewal, so the old primary may serve until that renewal expires."""
     herd = Herd(monkeypatch, QUORUM)
     herd.now += 10 * SECOND
     herd.api.before = lambda: herd.api.write(QUORUM, "t1")
@@ -178,7 +178,7 @@ async def test_reads_wait_for_a_renewal_that_came_right_before_the_swap(monkeypa
     assert won.gate_not_before == herd.now + LEASE
 
 
-async def test_a_swap_is_no_renewal(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_swap_does_not_count_as_renewal(monkeypatch: pytest.MonkeyPatch) -> None:
     herd = Herd(monkeypatch, QUORUM)
     herd.now += 10 * SECOND
     won = await run_election(herd.b)
@@ -186,13 +186,13 @@ async def test_a_swap_is_no_renewal(monkeypatch: pytest.MonkeyPatch) -> None:
     assert won.gate_not_before == herd.now
 
 
-async def test_one_that_cannot_reach_the_api_server_is_not_waited_for_for_ever(monkeypatch: pytest.MonkeyPatch) -> None:
-    """It answers its peers and would be chosen by its name; the other holds the same."""
+async def test_candidate_without_api_server_access_is_eventually_skipped(monkeypatch: pytest.MonkeyPatch) -> None:
+    """orders-2 answers its peers and would win by name. orders-3 has the same WAL."""
     herd = Herd(monkeypatch, replace(QUORUM, voters=(B, C), k=1))
-    away = Api(QUORUM)
-    away.down = True
-    herd.b.leases.kube = away  # type: ignore[assignment]
-    herd.b.kube = away  # type: ignore[assignment]
+    unreachable_api = Api(QUORUM)
+    unreachable_api.down = True
+    herd.b.leases.kube = unreachable_api  # type: ignore[assignment]
+    herd.b.kube = unreachable_api  # type: ignore[assignment]
     herd.now += 10 * SECOND
     with pytest.raises(ElectionDeferred, match="orders-2 was asked to run for election"):
         await run_election(herd.c)
@@ -200,12 +200,12 @@ async def test_one_that_cannot_reach_the_api_server_is_not_waited_for_for_ever(m
     assert herd.api.state.holder == C
 
 
-async def test_one_that_holds_more_is_never_passed_over(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_replica_with_more_wal_is_never_skipped(monkeypatch: pytest.MonkeyPatch) -> None:
     herd = Herd(monkeypatch, replace(QUORUM, voters=(B, C), k=1), b=WAL, c=WAL - 8)
-    away = Api(QUORUM)
-    away.down = True
-    herd.b.leases.kube = away  # type: ignore[assignment]
-    herd.b.kube = away  # type: ignore[assignment]
+    unreachable_api = Api(QUORUM)
+    unreachable_api.down = True
+    herd.b.leases.kube = unreachable_api  # type: ignore[assignment]
+    herd.b.kube = unreachable_api  # type: ignore[assignment]
     herd.now += 10 * SECOND
     for _ in range(4):
         with pytest.raises(ElectionDeferred):
@@ -213,25 +213,25 @@ async def test_one_that_holds_more_is_never_passed_over(monkeypatch: pytest.Monk
     assert herd.api.state.holder == A
 
 
-async def test_who_would_promise_and_then_does_not_elects_nobody(monkeypatch: pytest.MonkeyPatch) -> None:
-    """It still acknowledges what the old holder writes."""
+async def test_election_fails_if_voter_grants_pre_vote_but_no_promise(monkeypatch: pytest.MonkeyPatch) -> None:
+    """That voter still acknowledges the old primary's writes."""
     herd = Herd(monkeypatch, QUORUM)
     herd.now += 10 * SECOND
     post = herd.post
 
-    async def deaf(to: str, path: str, body: Mapping[str, Any], *, timeout: float = 1.0) -> dict[str, Any]:
+    async def failing_post(to: str, path: str, body: Mapping[str, Any], *, timeout: float = 1.0) -> dict[str, Any]:
         if path == "/v1/promise":
             raise Unavailable(f"{to} does not answer")
         return await post(to, path, body, timeout=timeout)
 
-    monkeypatch.setattr(herd, "post", deaf)
+    monkeypatch.setattr(herd, "post", failing_post)
     with pytest.raises(ElectionDeferred, match="only 0 of 1 other voters promised epoch 6"):
         await run_election(herd.b)
     assert (herd.api.state.holder, herd.b.election.promised) == (A, 0)
 
 
-async def test_a_promise_is_kept_before_it_is_spoken(monkeypatch: pytest.MonkeyPatch) -> None:
-    """What arrives until the stream is cut was perhaps acknowledged, and counts."""
+async def test_promise_takes_effect_before_the_reply(monkeypatch: pytest.MonkeyPatch) -> None:
+    """WAL that arrives before the stream is cut may have been acknowledged, so the vote includes it."""
     herd = Herd(monkeypatch, QUORUM)
     herd.now += 10 * SECOND
     server: Any = herd.c.server
@@ -244,12 +244,12 @@ async def test_a_promise_is_kept_before_it_is_spoken(monkeypatch: pytest.MonkeyP
 
     monkeypatch.setattr(herd.c.files, "write_promise", written.append)
     monkeypatch.setattr(server, "cut_stream", cut_stream)
-    said = await voting.promise(herd.c, 6, to_another=True)
-    assert (server.cut, said["lsn"], written, herd.c.standby.following) == (True, WAL + 8, [6], None)
+    reply = await voting.promise(herd.c, 6, to_another=True)
+    assert (server.cut, reply["lsn"], written, herd.c.standby.following) == (True, WAL + 8, [6], None)
 
 
 async def test_reads_wait_for_a_beat_answered_right_before_the_promise(monkeypatch: pytest.MonkeyPatch) -> None:
-    """That answer keeps the old holder alive for a while."""
+    """That answer extends the old primary's fencing deadline."""
     herd = Herd(monkeypatch, QUORUM)
     herd.now += 10 * SECOND
     b, c = (cast("Any", m.heartbeat) for m in (herd.b, herd.c))

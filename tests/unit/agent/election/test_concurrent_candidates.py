@@ -1,4 +1,4 @@
-"""Elections in which every member stands by itself, in real time: who gets in whose way, and whether it ends."""
+"""Elections finish even when all members run as candidates concurrently, in real time."""
 
 from __future__ import annotations
 
@@ -23,30 +23,34 @@ from tests.unit.support.herd import QUORUM, WAL, Api, Beats, Herd
 MEMBERS = tuple(Member(f"orders-{i}", f"{i}" * 12) for i in range(1, 6))
 
 
-class Away(Api):
+class UnreachableApi(Api):
     """Packets to the API server are dropped."""
 
-    async def get(self, *_: object, **how: Any) -> dict[str, Any]:
-        await asyncio.sleep(how.get("timeout") or 1.0)
+    async def get(self, *_: object, **options: Any) -> dict[str, Any]:
+        await asyncio.sleep(options.get("timeout") or 1.0)
         raise Unavailable("no API server")
 
     replace = get
 
 
-class Pulse(Beats):
+class IdleHeartbeat(Beats):
     async def next_view(self, timeout: float) -> None:
         await asyncio.sleep(timeout)
 
 
-class Field(Herd):
-    """All but the lost primary `orders-1`; `away`: reach no API server; `slow`: seconds that a promise takes there."""
+class Candidates(Herd):
+    """All members except the lost primary `orders-1`.
+
+    `without_api` names a member that cannot reach the API server. `slow` maps members to the seconds that their promise
+    takes.
+    """
 
     def __init__(
         self,
         instances: int,
         k: int,
         *,
-        away: str = "",
+        without_api: str = "",
         lsn: Mapping[str, int] | None = None,
         slow: Mapping[str, float] | None = None,
     ) -> None:
@@ -56,14 +60,14 @@ class Field(Herd):
         self.ended = 0
         self.elected: asyncio.Future[str] = asyncio.get_running_loop().create_future()
         self.members = {m.instance: self._member(m, (lsn or {}).get(m.instance, WAL)) for m in state.voters}
-        for name, made in self.members.items():
-            made.heartbeat = Pulse()  # type: ignore[assignment]
-            if name == away:
-                made.kube = made.leases.kube = Away(state)  # type: ignore[assignment]
-            self._equip(made, (slow or {}).get(name, 0.0))
+        for name, instance in self.members.items():
+            instance.heartbeat = IdleHeartbeat()  # type: ignore[assignment]
+            if name == without_api:
+                instance.kube = instance.leases.kube = UnreachableApi(state)  # type: ignore[assignment]
+            self._patch_server(instance, (slow or {}).get(name, 0.0))
 
-    def _equip(self, made: Instance, pause: float) -> None:
-        server: Any = made.server
+    def _patch_server(self, instance: Instance, pause: float) -> None:
+        server: Any = instance.server
 
         async def vote_position() -> WalPosition:
             await asyncio.sleep(pause)
@@ -76,20 +80,20 @@ class Field(Herd):
         server.end_client_sessions = end_client_sessions
 
     async def post(self, to: str, path: str, body: Mapping[str, Any], *, timeout: float = 1.0) -> dict[str, Any]:
-        """What was asked goes on where the answer is not waited for."""
+        """Send a request. The peer keeps processing it after the caller times out."""
 
         async def answer() -> dict[str, Any]:
             if path != "/v1/lead":
-                return await super(Field, self).post(to, path, body)
+                return await super(Candidates, self).post(to, path, body)
             await candidate.complete_handed_over_election(self.members[to], dict(body))
             self._won(to)
             return {}
 
-        asked = asyncio.create_task(answer())
-        asked.add_done_callback(lambda t: t.cancelled() or t.exception())
+        request = asyncio.create_task(answer())
+        request.add_done_callback(lambda t: t.cancelled() or t.exception())
         try:
             async with asyncio.timeout(timeout):
-                return await asyncio.shield(asked)
+                return await asyncio.shield(request)
         except TimeoutError:
             raise Unavailable(f"{to} does not answer") from None
         except Refused:
@@ -97,26 +101,26 @@ class Field(Herd):
         except MatriarchError as e:
             raise Unavailable(str(e)) from None
 
-    def _won(self, who: str) -> None:
+    def _won(self, winner: str) -> None:
         if not self.elected.done():
-            self.elected.set_result(who)
+            self.elected.set_result(winner)
 
-    async def _candidacy(self, one: Instance) -> None:
-        """As the agent's, without what only makes it quicker."""
+    async def _candidacy(self, instance: Instance) -> None:
+        """Run the agent's candidacy loop, without its latency optimizations."""
         wait = random.random() / 100
         failures = 0
         while not self.elected.done():
             await asyncio.sleep(wait)
-            answer = candidate.should_start_election(one, others_answering=1)
+            answer = candidate.should_start_election(instance, others_answering=1)
             wait = candidate.next_check_delay(answer, leads=False)
             if not answer.yes:
-                one.election.requested_candidate = None
+                instance.election.requested_candidate = None
                 failures = 0
                 continue
             pause = 0.3
             try:
-                if await candidate.run_election(one) is not None:
-                    self._won(one.env.instance)
+                if await candidate.run_election(instance) is not None:
+                    self._won(instance.env.instance)
                     continue
             except ElectionDeferred as e:
                 pause = e.wait
@@ -126,8 +130,8 @@ class Field(Herd):
             await asyncio.sleep(min(max(pause, 0.02) + 0.02 * failures, 2.0))
 
     async def elect(self, within: float) -> str:
-        """Who was; empty for nobody."""
-        standing = [asyncio.create_task(self._candidacy(m)) for m in self.members.values()]
+        """Return the winner's name, or an empty string on timeout."""
+        candidacies = [asyncio.create_task(self._candidacy(m)) for m in self.members.values()]
         begun = time.monotonic()
         try:
             async with asyncio.timeout(within):
@@ -136,23 +140,23 @@ class Field(Herd):
             return ""
         finally:
             print(f"{time.monotonic() - begun:.2f} s, sessions ended {self.ended} times")
-            for task in standing:
+            for task in candidacies:
                 task.cancel()
-            await asyncio.gather(*standing, return_exceptions=True)
+            await asyncio.gather(*candidacies, return_exceptions=True)
 
 
 @pytest.mark.parametrize(("instances", "k"), [(3, 1), (4, 2), (5, 2)])
-async def test_the_favourite_reaches_its_peers_and_not_the_api_server(instances: int, k: int) -> None:
-    field = Field(instances, k, away="orders-2")
-    assert await field.elect(30) in {m.instance for m in MEMBERS[2:instances]}
+async def test_another_candidate_wins_if_preferred_one_cannot_reach_api_server(instances: int, k: int) -> None:
+    candidates = Candidates(instances, k, without_api="orders-2")
+    assert await candidates.elect(30) in {m.instance for m in MEMBERS[2:instances]}
 
 
-async def test_one_that_alone_holds_the_newest_is_asked_and_costs_no_reader_his_session() -> None:
-    field = Field(3, 1, away="orders-2", lsn={"orders-3": WAL - 8})
-    assert await field.elect(3) == ""
-    assert field.ended == 0
+async def test_waiting_for_only_replica_with_newest_wal_ends_no_client_session() -> None:
+    candidates = Candidates(3, 1, without_api="orders-2", lsn={"orders-3": WAL - 8})
+    assert await candidates.elect(3) == ""
+    assert candidates.ended == 0
 
 
 @pytest.mark.parametrize("slow", ["orders-3", "orders-2"])
-async def test_a_promise_that_takes_long_ends_in_an_election_all_the_same(slow: str) -> None:
-    assert await Field(3, 1, slow={slow: 1.5}).elect(30)
+async def test_election_finishes_despite_slow_promise(slow: str) -> None:
+    assert await Candidates(3, 1, slow={slow: 1.5}).elect(30)

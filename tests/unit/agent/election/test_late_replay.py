@@ -1,4 +1,4 @@
-"""Replicas that receive WAL and replay it late: neither elected before one that is current, nor handed the lead."""
+"""A replica with replay lag loses elections to an up-to-date one, and is refused as a switchover target."""
 
 from __future__ import annotations
 
@@ -25,25 +25,25 @@ from tests.unit.decide.cluster.samples import ready
 from tests.unit.support.herd import A, B, C, Herd
 
 MIB = 1 << 20
-ALIKE = {m: WalPosition(1, END) for m in (A, B, C)}
+EQUAL_POSITIONS = {m: WalPosition(1, END) for m in (A, B, C)}
 
 
 @pytest.mark.parametrize(
     ("behind", "priorities", "winner"),
     [
-        pytest.param({}, {}, A, id="nobody tells: the lower name"),
-        pytest.param({A: 0, B: 0, C: 0}, {"orders-2": 101}, B, id="all are current: the priority"),
-        pytest.param({A: REPLAYED_ALIKE, B: 5, C: 0}, {}, A, id="a moment's replay is no difference"),
-        pytest.param({A: REPLAYED_ALIKE + 1, B: 5, C: 0}, {"orders-1": 9}, B, id="a real one goes before priority"),
-        pytest.param({A: 4 << 30, B: 5 << 30, C: 6 << 30}, {"orders-3": 9}, A, id="all are late: the least late"),
-        pytest.param({A: 4 << 30, B: 4 << 30}, {}, C, id="who does not tell counts as current"),
-        pytest.param({A: -5, B: 0, C: 0}, {}, A, id="it replayed on while others were asked"),
+        pytest.param({}, {}, A, id="no replay positions: lowest name wins"),
+        pytest.param({A: 0, B: 0, C: 0}, {"orders-2": 101}, B, id="no lag: priority wins"),
+        pytest.param({A: REPLAYED_ALIKE, B: 5, C: 0}, {}, A, id="small lag is ignored"),
+        pytest.param({A: REPLAYED_ALIKE + 1, B: 5, C: 0}, {"orders-1": 9}, B, id="larger lag outweighs priority"),
+        pytest.param({A: 4 << 30, B: 5 << 30, C: 6 << 30}, {"orders-3": 9}, A, id="all lag: smallest lag wins"),
+        pytest.param({A: 4 << 30, B: 4 << 30}, {}, C, id="unreported lag counts as none"),
+        pytest.param({A: -5, B: 0, C: 0}, {}, A, id="replay advanced during the vote"),
     ],
 )
-def test_of_equal_wal_the_replayed_one_wins(
+def test_replay_position_breaks_ties_in_wal_position(
     behind: dict[Member, int], priorities: dict[str, int], winner: Member
 ) -> None:
-    assert choose_winner(ALIKE, priorities, {m: END - left for m, left in behind.items()}) == winner
+    assert choose_winner(EQUAL_POSITIONS, priorities, {m: END - left for m, left in behind.items()}) == winner
 
 
 @given(
@@ -52,12 +52,12 @@ def test_of_equal_wal_the_replayed_one_wins(
     ),
     st.dictionaries(st.sampled_from([A, B, C]), st.integers(0, 99)),
 )
-def test_however_late_it_is_who_holds_more_wins(found: dict[Member, WalPosition], replayed: dict[Member, int]) -> None:
-    far = {m: WalPosition(p.timeline, p.lsn * MIB) for m, p in found.items()}
-    assert far[choose_winner(far, {}, {m: lsn * MIB for m, lsn in replayed.items()})] == max(far.values())
+def test_most_wal_wins_regardless_of_replay_lag(found: dict[Member, WalPosition], replayed: dict[Member, int]) -> None:
+    scaled = {m: WalPosition(p.timeline, p.lsn * MIB) for m, p in found.items()}
+    assert scaled[choose_winner(scaled, {}, {m: lsn * MIB for m, lsn in replayed.items()})] == max(scaled.values())
 
 
-async def test_one_that_is_current_is_elected_although_another_has_the_lower_name(
+async def test_up_to_date_replica_wins_over_lower_name(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     herd = herd_of(monkeypatch, b=5 << 30)
@@ -67,30 +67,30 @@ async def test_one_that_is_current_is_elected_although_another_has_the_lower_nam
     assert herd.api.state.holder == C
 
 
-async def test_and_whoever_begins_hands_over_to_it(monkeypatch: pytest.MonkeyPatch) -> None:
-    """The request to stand was lost, and the promises are there."""
+async def test_lagging_candidate_hands_election_over_to_up_to_date_replica(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The request to run for election failed, and the lagging candidate has collected the promises."""
     herd = herd_of(monkeypatch, b=100 * MIB)
     post = herd.post
 
-    async def deaf(to: str, path: str, body: Any, **limits: float) -> dict[str, Any]:
+    async def failing_post(to: str, path: str, body: Any, **limits: float) -> dict[str, Any]:
         if path == "/v1/elect":
             raise Refused("busy", reason="Busy")
         return await post(to, path, body, **limits)
 
-    monkeypatch.setattr(herd, "post", deaf)
+    monkeypatch.setattr(herd, "post", failing_post)
     assert await run_election(herd.b) is None
     assert herd.api.state.holder == C
 
 
-async def test_agents_of_before_do_not_tell_and_are_elected_as_ever(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_older_agent_without_replay_position_is_still_electable(monkeypatch: pytest.MonkeyPatch) -> None:
     herd = herd_of(monkeypatch, b=100 * MIB)
-    told = await voting.prevote(herd.b, 6)
-    assert told["replayed"] == END - 100 * MIB
-    del told["replayed"]
-    assert parse_ballot(told, B).replayed == 0
+    ballot = await voting.prevote(herd.b, 6)
+    assert ballot["replayed"] == END - 100 * MIB
+    del ballot["replayed"]
+    assert parse_ballot(ballot, B).replayed == 0
 
     async def prevote(*_: object) -> dict[str, Any]:
-        return dict(told)
+        return dict(ballot)
 
     monkeypatch.setattr(herd, "post", _answered_by(herd, prevote))
     with pytest.raises(ElectionDeferred, match="orders-2 was asked to run for election"):
@@ -106,23 +106,23 @@ def _answered_by(herd: Herd, prevote: Any) -> Any:
     return answer
 
 
-async def test_who_alone_holds_the_newest_wal_leads_when_it_has_replayed_most_of_it(
+async def test_only_replica_with_newest_wal_wins_after_replaying_most_of_it(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """Until then the old holder may come back, and go on: nothing is promised, and the Lease still names it."""
+    """Until then the old primary can return and resume: nothing is promised, and the Lease still names it."""
     herd = herd_of(monkeypatch, b=LONG_REPLAY + MIB, more=8)
     with pytest.raises(ElectionDeferred, match="orders-2 was asked to run for election"):
         await run_election(herd.c)
     with pytest.raises(ElectionDeferred, match="orders-2 has 1025 MiB of WAL to replay before it can be promoted"):
         await run_election(herd.b)
-    assert not herd.b.server.readers, "one of them may hold up the replay"  # type: ignore[attr-defined]
+    assert not herd.b.server.readers, "a reader could block replay"  # type: ignore[attr-defined]
     assert (herd.api.state.holder, herd.b.election.promised, herd.c.election.promised) == (A, 0, 0)
     herd.b.server.replayed += MIB  # type: ignore[attr-defined]
     assert await run_election(herd.b) is not None
     assert herd.api.state.holder == B
 
 
-async def test_nor_does_it_take_what_another_hands_over(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_replica_with_long_replay_refuses_handed_over_election(monkeypatch: pytest.MonkeyPatch) -> None:
     herd = herd_of(monkeypatch, b=LONG_REPLAY + MIB, more=8)
     await herd.b.poll_postgres()
     await voting.persist_promise(herd.b, 6)
@@ -132,27 +132,27 @@ async def test_nor_does_it_take_what_another_hands_over(monkeypatch: pytest.Monk
     assert herd.api.state.holder == A
 
 
-# --- planned ----------------------------------------------------------------------------------------------------------
+# --- switchover -------------------------------------------------------------------------------------------------------
 
 
-async def test_an_heir_with_much_to_replay_is_refused_at_once() -> None:
+async def test_switchover_target_with_long_replay_is_refused_immediately() -> None:
     assert await demotion.check_switchover_target(primary([sender(END - LONG_REPLAY)]), "orders-2") == B
     with pytest.raises(Refused, match="orders-2 has 5120 MiB of WAL to replay; wait until it has caught up"):
         await demotion.check_switchover_target(primary([sender(END - (5 << 30))]), "orders-2")
 
 
-async def test_a_short_delay_is_waited_for(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_switchover_waits_for_short_replay_lag(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(demotion, "REPLAYED_WITHIN", 0.05)
     late = [sender(END - 8)] * 5
     await demotion.await_replay(primary([*late, sender(END)]), B)
-    # One that writes on and on: what counts is that the heir is close behind.
+    # If the primary writes continuously, the target only needs to be close behind.
     await demotion.await_replay(primary([sender(END - 8), sender(END, END + 99)]), B)
 
 
-async def test_an_heir_that_stays_late_by_one_record_costs_no_client_its_connection(
+async def test_stalled_replay_on_target_aborts_switchover_before_disconnecting_clients(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """A reader's lock: the primary would stop, wait for 1 s, and take the lead back."""
+    """A reader's lock blocks replay. Without the check, the primary would stop, wait 1 s and resume its role."""
     monkeypatch.setattr(demotion, "REPLAY_WAIT", 0.1)
 
     async def resume(_: object) -> None: ...
@@ -164,7 +164,7 @@ async def test_an_heir_that_stays_late_by_one_record_costs_no_client_its_connect
     assert instance.primary.switchover["state"] == "aborted"
 
 
-def test_the_controller_passes_over_one_that_replays_late() -> None:
+def test_controller_skips_target_with_replay_lag() -> None:
     w = ready(3, priorities={"orders-2": 200})
     among = frozenset({"orders-2", "orders-3"})
     facts = w.facts()
@@ -174,5 +174,7 @@ def test_the_controller_passes_over_one_that_replays_late() -> None:
         for i in facts.instances
     )
     assert best_target(replace(facts, instances=late), among=among) == "orders-3"
-    assert best_target(replace(facts, instances=late), among=frozenset({"orders-2"})) == "orders-2", "who says why not"
+    assert best_target(replace(facts, instances=late), among=frozenset({"orders-2"})) == "orders-2", (
+        "the agent explains the refusal"
+    )
     assert agent({"role": "replica", "lag_bytes": 7}).to_replay == 7

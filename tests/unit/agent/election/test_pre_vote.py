@@ -1,4 +1,4 @@
-"""An election's first questions: to the voters while the Lease is read, if the holder said that it is fenced."""
+"""The pre-vote runs concurrently with the Lease read if the primary has reported that it is fenced."""
 
 from __future__ import annotations
 
@@ -18,38 +18,38 @@ from matriarch.decide.ha.lease import CleanStop, LeaseState
 from tests.unit.support.herd import ASYNC, QUORUM, WAL, A, B, C, Herd
 
 
-def reads(herd: Herd, monkeypatch: pytest.MonkeyPatch) -> list[str]:
-    """What is asked of the API server from here on, reads alone."""
-    asked: list[str] = []
+def record_reads(herd: Herd, monkeypatch: pytest.MonkeyPatch) -> list[str]:
+    """Return a list that records subsequent reads from the API server."""
+    calls: list[str] = []
     real = herd.api.get
 
     async def get(*args: object, **options: object) -> dict[str, Any]:
-        asked.append("get")
+        calls.append("get")
         return await real(*args, **options)
 
     monkeypatch.setattr(herd.api, "get", get)
-    return asked
+    return calls
 
 
-def posts(herd: Herd, monkeypatch: pytest.MonkeyPatch, order: list[str]) -> None:
-    """What is asked of peers from here on."""
+def record_posts(herd: Herd, monkeypatch: pytest.MonkeyPatch, order: list[str]) -> None:
+    """Record subsequent requests to peers in `order`."""
     post = herd.post
 
-    async def noted(to: str, path: str, body: Mapping[str, Any], *, timeout: float = 1.0) -> dict[str, Any]:
+    async def recording_post(to: str, path: str, body: Mapping[str, Any], *, timeout: float = 1.0) -> dict[str, Any]:
         order.append(path)
         return await post(to, path, body, timeout=timeout)
 
-    monkeypatch.setattr(herd, "post", noted)
+    monkeypatch.setattr(herd, "post", recording_post)
 
 
-async def test_after_a_holder_that_said_it_is_fenced_the_voters_are_asked_while_the_lease_is_read(
+async def test_pre_vote_overlaps_lease_read_after_primary_reports_fencing(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     herd = Herd(monkeypatch, QUORUM)
     for member in herd.members.values():
         member.heartbeat.hear(a=PeerView("orders-1", heard=herd.now, fenced=5))  # type: ignore[attr-defined]
-    order = reads(herd, monkeypatch)
-    posts(herd, monkeypatch, order)
+    order = record_reads(herd, monkeypatch)
+    record_posts(herd, monkeypatch, order)
     real = herd.api.get
 
     async def slow(*args: object, **options: object) -> dict[str, Any]:
@@ -61,8 +61,8 @@ async def test_after_a_holder_that_said_it_is_fenced_the_voters_are_asked_while_
     assert (herd.api.state.holder, order) == (B, ["/v1/prevote", "get", "/v1/promise"])
 
 
-async def test_an_heir_that_no_watch_told_of_yet_is_left_to_take_over(monkeypatch: pytest.MonkeyPatch) -> None:
-    """In a switchover "fenced" may be heard before the Lease that names the heir."""
+async def test_candidate_yields_to_switchover_target_not_yet_seen_by_watch(monkeypatch: pytest.MonkeyPatch) -> None:
+    """In a switchover, the "fenced" heartbeat can arrive before the Lease that names the target."""
     herd = Herd(monkeypatch, QUORUM)
     for member in herd.members.values():
         member.heartbeat.hear(a=PeerView("orders-1", heard=herd.now, fenced=5))  # type: ignore[attr-defined]
@@ -77,18 +77,18 @@ async def test_an_heir_that_no_watch_told_of_yet_is_left_to_take_over(monkeypatc
     )
 
 
-async def test_a_lease_that_is_another_by_then_is_not_swapped(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_lease_changed_during_pre_vote_is_not_swapped(monkeypatch: pytest.MonkeyPatch) -> None:
     herd = Herd(monkeypatch, QUORUM)
     for member in herd.members.values():
         member.heartbeat.hear(a=PeerView("orders-1", heard=herd.now, fenced=5))  # type: ignore[attr-defined]
-    herd.api.write(replace(QUORUM, leaving=("orders-3",)), "t1")  # and no watch told of it yet
+    herd.api.write(replace(QUORUM, leaving=("orders-3",)), "t1")  # the watch has not delivered this yet
     with pytest.raises(ElectionDeferred, match="Lease changed during the pre-vote"):
         await run_election(herd.b)
     assert (herd.api.state.holder, herd.b.election.promised, herd.c.election.promised) == (A, 0, 0)
     assert await run_election(herd.b) is not None
 
 
-async def test_who_hears_of_the_fence_a_little_later_is_asked_again_when_the_lease_was_read(
+async def test_voter_that_learns_of_fencing_late_is_asked_again_after_lease_read(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     herd = Herd(monkeypatch, replace(QUORUM, voters=(B, C), k=1))
@@ -108,24 +108,24 @@ async def test_who_hears_of_the_fence_a_little_later_is_asked_again_when_the_lea
     assert await run_election(herd.b) is not None
 
 
-async def test_who_still_hears_a_holder_that_is_final_is_asked_again_soon(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_voter_unaware_of_fencing_is_asked_again_soon(monkeypatch: pytest.MonkeyPatch) -> None:
     herd = Herd(monkeypatch, QUORUM)
     herd.b.heartbeat.hear(a=PeerView("orders-1", heard=herd.now, fenced=5))  # type: ignore[attr-defined]
     herd.c.heartbeat.view = replace(  # type: ignore[misc]
         herd.c.heartbeat.view, granted_until=herd.now + SECOND, granted_epoch=5
     )
-    with pytest.raises(ElectionDeferred, match="orders-3: the primary sent a heartbeat recently") as why:
+    with pytest.raises(ElectionDeferred, match="orders-3: the primary sent a heartbeat recently") as deferred:
         await run_election(herd.b)
-    assert why.value.wait <= candidate.SOON
+    assert deferred.value.wait <= candidate.SOON
 
 
 @pytest.mark.parametrize("state", [QUORUM, ASYNC])
-async def test_after_a_holder_that_is_only_silent_it_is_read(
+async def test_lease_is_read_before_pre_vote_if_primary_is_only_silent(
     monkeypatch: pytest.MonkeyPatch, state: LeaseState
 ) -> None:
     herd = Herd(monkeypatch, state)
     herd.now += 10 * SECOND + ASYNC_LEASE
-    order = reads(herd, monkeypatch)
-    posts(herd, monkeypatch, order)
+    order = record_reads(herd, monkeypatch)
+    record_posts(herd, monkeypatch, order)
     assert await run_election(herd.b) is not None
     assert order[:2] == ["get", "/v1/prevote"]

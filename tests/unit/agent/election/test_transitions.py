@@ -1,4 +1,4 @@
-"""What an agent says when the Lease is another than it knew."""
+"""The agent's log messages when the Lease changes."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from matriarch.decide.ha.lease_changes import initial
 from tests.unit.support.agent_fakes import FakeInstance
 
 
-def said(caplog: pytest.LogCaptureFixture, known: LeaseState, now: LeaseState) -> list[str]:
+def logged_messages(caplog: pytest.LogCaptureFixture, known: LeaseState, now: LeaseState) -> list[str]:
     caplog.clear()
     instance = FakeInstance(
         lease=None, me=None, transitions=TransitionLogState(last_role="none"), server_role="standby"
@@ -24,7 +24,9 @@ def said(caplog: pytest.LogCaptureFixture, known: LeaseState, now: LeaseState) -
     return caplog.messages
 
 
-def test_only_a_single_change_can_be_one_that_no_rule_allows(caplog: pytest.LogCaptureFixture) -> None:
+def test_illegal_transition_is_logged_only_for_consecutive_revisions(caplog: pytest.LogCaptureFixture) -> None:
     known = replace(initial("a"), epoch=3, revision=7)
-    assert said(caplog, known, replace(known, epoch=5, mode="quorum", revision=8)) != []
-    assert said(caplog, known, replace(known, epoch=5, mode="quorum", revision=9)) == [], "it missed one"
+    assert logged_messages(caplog, known, replace(known, epoch=5, mode="quorum", revision=8)) != []
+    assert logged_messages(caplog, known, replace(known, epoch=5, mode="quorum", revision=9)) == [], (
+        "the agent missed a revision"
+    )

@@ -1,4 +1,4 @@
-"""A packet is believed whole and authentic, or not at all."""
+"""A packet is accepted only if it is intact and authentic."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ BEAT = Packet(Kind.BEAT, "orders-1", "aa", "orders-2", b"s" * 8, 1, epoch=3)
 
 @settings(deadline=None)
 @given(packets)
-def test_what_is_sent_is_what_arrives(packet: Packet) -> None:
+def test_packet_round_trips(packet: Packet) -> None:
     raw = encode(packet, KEY, CONTEXT)
     assert len(raw) <= MAX_PACKET
     assert decode(raw, (OTHER, KEY), CONTEXT) == (packet, KEY)
@@ -54,23 +54,23 @@ def test_one_changed_byte_is_noticed(packet: Packet, data: st.DataObject) -> Non
 
 @settings(deadline=None)
 @given(st.binary(max_size=200))
-def test_noise_is_nothing(raw: bytes) -> None:
+def test_random_bytes_are_rejected(raw: bytes) -> None:
     assert decode(raw, (KEY,), CONTEXT) is None
     body = raw
     assert decode(body + CONTEXT.tag(KEY, body), (KEY,), CONTEXT) is None  # not even with the right tag
 
 
 @pytest.mark.parametrize("context", [Context("prod", "order"), Context("test", "orders"), Context("prodorders", "x")])
-def test_another_cluster_with_the_same_key_is_a_stranger(context: Context) -> None:
+def test_packet_of_other_cluster_with_same_key_is_rejected(context: Context) -> None:
     assert decode(encode(BEAT, KEY, CONTEXT), (KEY,), context) is None
 
 
-def test_without_a_key_nothing_is_believed() -> None:
+def test_packet_is_rejected_without_matching_key() -> None:
     assert decode(encode(BEAT, KEY, CONTEXT), (), CONTEXT) is None
     assert decode(encode(BEAT, KEY, CONTEXT), (OTHER,), CONTEXT) is None
 
 
 @pytest.mark.parametrize("name", ["ü", "x" * 128])
-def test_a_name_that_does_not_fit_is_refused_where_it_is_made(name: str) -> None:
+def test_encoding_refuses_invalid_name(name: str) -> None:
     with pytest.raises(ValueError, match=r"is too long|ascii"):
         encode(replace(BEAT, sender=name), KEY, CONTEXT)

@@ -1,4 +1,4 @@
-"""The holder's deadline: by tables for what is meant, by properties for what must never be."""
+"""The primary's fencing deadline: example tables and safety properties."""
 
 from __future__ import annotations
 
@@ -16,18 +16,18 @@ A, B, C, D = (Member(f"orders-{n}", "aa") for n in range(1, 5))
 @pytest.mark.parametrize(
     ("voters", "k", "answered", "renewed", "support"),
     [
-        pytest.param([B, C], 1, {}, None, None, id="nobody and nothing yet"),
+        pytest.param([B, C], 1, {}, None, None, id="no answers or renewals"),
         pytest.param([B, C], 1, {B: 10}, None, 10, id="one of one"),
         pytest.param([B, C], 1, {B: 10, C: 20}, None, 20, id="the newer of two"),
         pytest.param([B, C, D], 2, {B: 10, C: 20, D: 30}, None, 20, id="the second newest where two are needed"),
-        pytest.param([B, C, D], 2, {B: 10}, None, None, id="one is not two"),
-        pytest.param([B, C, D], 2, {B: 10}, 5, 5, id="one is not two, but the Lease was renewed"),
+        pytest.param([B, C, D], 2, {B: 10}, None, None, id="too few answers"),
+        pytest.param([B, C, D], 2, {B: 10}, 5, 5, id="too few answers, but the Lease was renewed"),
         pytest.param([B, C], 1, {B: 10}, 30, 30, id="the Lease is newer"),
         pytest.param([B, C], 1, {B: 30}, 10, 30, id="the voter is newer"),
-        pytest.param([B], 1, {B: 10, C: 99}, None, 10, id="who is no voter does not count"),
-        pytest.param([B], 1, {Member("orders-2", "bb"): 99}, 7, 7, id="a new incarnation is nobody's voter"),
+        pytest.param([B], 1, {B: 10, C: 99}, None, 10, id="a non-voter does not count"),
+        pytest.param([B], 1, {Member("orders-2", "bb"): 99}, 7, 7, id="a new incarnation is not a voter"),
         pytest.param([], 0, {B: 99}, 7, 7, id="without voters only the Lease counts"),
-        pytest.param([], 0, {}, None, None, id="without voters and Lease nothing does"),
+        pytest.param([], 0, {}, None, None, id="no voters and no renewal"),
     ],
 )
 def test_last_support(
@@ -48,7 +48,7 @@ def test_last_support(
         pytest.param(Deadline(4, 10 + T_FENCE), 3, 99, Deadline(4, 10 + T_FENCE), id="an older epoch changes nothing"),
     ],
 )
-def test_moved(before: Deadline | None, epoch: int, until: int | None, after: Deadline | None) -> None:
+def test_next_deadline(before: Deadline | None, epoch: int, until: int | None, after: Deadline | None) -> None:
     assert next_deadline(before, epoch, until) == after
 
 
@@ -77,7 +77,7 @@ instants = st.integers(0, 100)
 
 @settings(deadline=None)
 @given(st.sets(members), st.integers(0, 4), st.dictionaries(members, instants), st.none() | instants)
-def test_k_voters_or_the_lease_stand_behind_every_support(
+def test_support_comes_from_k_voters_or_the_lease(
     voters: set[Member], k: int, answered: dict[Member, int], renewed: int | None
 ) -> None:
     support = last_support(voters, k, answered, renewed)

@@ -1,4 +1,4 @@
-"""The heartbeat's rules, on machines whose clocks have nothing in common and a network that does what it likes."""
+"""The heartbeat protocol, on machines with unrelated clocks and an unreliable network."""
 
 from __future__ import annotations
 
@@ -23,13 +23,13 @@ ADDRESSES = {m.instance: m.instance for m in (A, B, C)}
 KEY = b"k" * 32
 
 
-def holder(**changes: object) -> HeartbeatState:
+def primary(**changes: object) -> HeartbeatState:
     state = HeartbeatState(1, "holder", A, 3, A, (B, C), 1, ADDRESSES, fence=True)
-    return replace(state, **changes)  # type: ignore[arg-type]  # a table of changes
+    return replace(state, **changes)  # type: ignore[arg-type]  # arbitrary fields
 
 
 def voter(me: Member = B, **changes: object) -> HeartbeatState:
-    return replace(HeartbeatState(1, "voter", me, 3, A, (B, C), 1, ADDRESSES), **changes)  # type: ignore[arg-type]  # the same
+    return replace(HeartbeatState(1, "voter", me, 3, A, (B, C), 1, ADDRESSES), **changes)  # type: ignore[arg-type]
 
 
 class Net:
@@ -58,7 +58,7 @@ class Net:
         return self.machines[instance]
 
     def deliver(self, origin: str, out: OutgoingPacket) -> None:
-        """And whatever it gives rise to."""
+        """Deliver a packet and, recursively, the replies to it."""
         self.sent.append((origin, out))
         if (origin, out.address) in self.cut or out.address not in self.machines:
             return
@@ -77,7 +77,7 @@ class Net:
         return next(p for p in self.machines[instance].view(1).peers if p.instance == of)
 
     def granted(self, instance: str) -> int | None:
-        """True time until which it gave a lease."""
+        """Return the true time at which the lease granted by `instance` expires."""
         until = self.machines[instance].view(1).granted_until
         return until - self.offset[instance] if until is not None else None
 
@@ -86,8 +86,8 @@ class Net:
         return until - self.offset[instance] if until is not None else None
 
 
-def test_a_beating_holder_has_leases_and_a_deadline_before_their_ends() -> None:
-    net = Net(a=holder(), b=voter(B), c=voter(C))
+def test_primary_deadline_is_no_later_than_expiry_of_its_grants() -> None:
+    net = Net(a=primary(), b=voter(B), c=voter(C))
     net.run(1)
     deadline = net.deadline()
     granted = [net.granted(B.instance), net.granted(C.instance)]
@@ -99,14 +99,14 @@ def test_a_beating_holder_has_leases_and_a_deadline_before_their_ends() -> None:
 
 
 def test_the_first_grant_comes_within_one_exchange_not_one_beat() -> None:
-    net = Net(a=holder(), b=voter(B))
+    net = Net(a=primary(), b=voter(B))
     net.run(0.04)
     assert net.granted(B.instance) is not None
     assert net.deadline() is not None
 
 
-def test_silence_leaves_the_deadline_where_it_is() -> None:
-    net = Net(a=holder(), b=voter(B), c=voter(C))
+def test_silence_does_not_extend_deadline() -> None:
+    net = Net(a=primary(), b=voter(B), c=voter(C))
     net.run(1)
     net.cut = {(x, y) for x in ADDRESSES for y in ADDRESSES}
     before = net.deadline()
@@ -117,7 +117,7 @@ def test_silence_leaves_the_deadline_where_it_is() -> None:
 
 
 def test_with_k_2_one_voter_is_not_enough() -> None:
-    net = Net(a=holder(k=2), b=voter(B), c=voter(C))
+    net = Net(a=primary(k=2), b=voter(B), c=voter(C))
     net.run(1)
     net.cut = {(C.instance, A.instance)}
     net.run(0.1)
@@ -129,7 +129,7 @@ def test_with_k_2_one_voter_is_not_enough() -> None:
 @pytest.mark.parametrize(
     "refusal",
     [
-        pytest.param({"promised": 4}, id="promised above"),
+        pytest.param({"promised": 4}, id="promised a higher epoch"),
         pytest.param({"epoch": 4}, id="the voter knows a newer epoch"),
         pytest.param({"epoch": 2}, id="the voter does not know this epoch yet"),
         pytest.param({"holder": C}, id="follows another"),
@@ -137,8 +137,8 @@ def test_with_k_2_one_voter_is_not_enough() -> None:
         pytest.param({"role": "none"}, id="no voter"),
     ],
 )
-def test_who_answers_without_a_lease(refusal: dict[str, object]) -> None:
-    net = Net(a=holder(), b=voter(B, **refusal))
+def test_ineligible_voter_replies_without_granting_lease(refusal: dict[str, object]) -> None:
+    net = Net(a=primary(), b=voter(B, **refusal))
     net.run(2)
     assert net.granted(B.instance) is None
     assert net.deadline() is None
@@ -147,7 +147,7 @@ def test_who_answers_without_a_lease(refusal: dict[str, object]) -> None:
 
 
 def test_a_promise_stops_grants_at_once_and_is_heard() -> None:
-    net = Net(a=holder(voters=(B,)), b=voter(B))
+    net = Net(a=primary(voters=(B,)), b=voter(B))
     net.run(1)
     net.machines[B.instance].apply(voter(B, sequence=2, promised=4), net.clock(B.instance))
     granted = net.granted(B.instance)
@@ -155,8 +155,8 @@ def test_a_promise_stops_grants_at_once_and_is_heard() -> None:
     net.run(1)
     assert (net.granted(B.instance), net.deadline()) == (granted, deadline)
     assert net.machines[A.instance].view(1).promise_heard == 4
-    # a reclaim above the promise: leases again as soon as the voter knows the epoch
-    net.machines[A.instance].apply(holder(sequence=2, epoch=5, voters=(B,)), net.clock(A.instance))
+    # After a reclaim above the promised epoch, grants resume as soon as the voter knows the new epoch.
+    net.machines[A.instance].apply(primary(sequence=2, epoch=5, voters=(B,)), net.clock(A.instance))
     net.run(0.3)
     assert net.deadline() is None
     assert net.seen(B.instance, A.instance).epoch == 5
@@ -168,36 +168,36 @@ def test_a_promise_stops_grants_at_once_and_is_heard() -> None:
 
 
 def test_answers_to_an_older_epoch_do_not_count_for_a_newer_one() -> None:
-    net = Net(a=holder(voters=(B,)), b=voter(B))
+    net = Net(a=primary(voters=(B,)), b=voter(B))
     net.run(1)
     net.cut = {(B.instance, A.instance)}
     net.run(0.5)
     late = [out for origin, out in net.sent if origin == B.instance and out.packet.granted][-1]
-    net.machines[A.instance].apply(holder(sequence=2, epoch=4, voters=(B,)), net.clock(A.instance))
+    net.machines[A.instance].apply(primary(sequence=2, epoch=4, voters=(B,)), net.clock(A.instance))
     net.cut.clear()
     net.deliver(B.instance, late)
     assert net.deadline() is None
 
 
 def test_a_renewed_lease_moves_the_deadline_without_any_voter() -> None:
-    net = Net(a=holder(k=0, voters=()))
+    net = Net(a=primary(k=0, voters=()))
     assert net.deadline() is None
-    net.machines[A.instance].apply(holder(sequence=2, lease_renewed=net.clock(A.instance)), net.clock(A.instance))
+    net.machines[A.instance].apply(primary(sequence=2, lease_renewed=net.clock(A.instance)), net.clock(A.instance))
     assert net.deadline() == net.now + T_FENCE
 
 
-@pytest.mark.parametrize("state", [holder(fence=False), holder(fenced=3), holder(role="voter")])
-def test_no_deadline_where_none_counts(state: HeartbeatState) -> None:
+@pytest.mark.parametrize("state", [primary(fence=False), primary(fenced=3), primary(role="voter")])
+def test_no_deadline_when_fencing_does_not_apply(state: HeartbeatState) -> None:
     net = Net(a=replace(state, lease_renewed=1), b=voter(B))
     net.run(1)
     assert net.deadline() is None
     assert not net.machines[A.instance].enforces_deadline
 
 
-def test_fenced_is_heard_at_once_and_ends_the_beats_although_two_packets_are_lost() -> None:
-    net = Net(a=holder(), b=voter(B))
+def test_fencing_notice_survives_two_lost_packets_and_stops_beats() -> None:
+    net = Net(a=primary(), b=voter(B))
     net.run(1)
-    net.machines[A.instance].apply(holder(sequence=2, fenced=3), net.clock(A.instance))
+    net.machines[A.instance].apply(primary(sequence=2, fenced=3), net.clock(A.instance))
     granted = net.granted(B.instance)
     net.cut = {(A.instance, B.instance)}
     net.run(0.04)
@@ -208,8 +208,8 @@ def test_fenced_is_heard_at_once_and_ends_the_beats_although_two_packets_are_los
     assert net.granted(B.instance) == granted
 
 
-def test_a_recorded_packet_is_believed_once() -> None:
-    net = Net(a=holder(), b=voter(B))
+def test_replayed_packets_are_ignored() -> None:
+    net = Net(a=primary(), b=voter(B))
     net.run(1)
     recorded = [out for origin, out in net.sent if origin == A.instance]
     net.cut = {(A.instance, B.instance), (B.instance, A.instance)}
@@ -222,11 +222,11 @@ def test_a_recorded_packet_is_believed_once() -> None:
     assert (net.seen(B.instance, A.instance).heard, net.granted(B.instance)) == (heard, granted)
 
 
-def test_a_former_process_is_not_believed_again() -> None:
-    net = Net(a=holder(), b=voter(B))
+def test_packets_from_previous_process_are_ignored() -> None:
+    net = Net(a=primary(), b=voter(B))
     net.run(1)
     recorded = [out for origin, out in net.sent if origin == A.instance]
-    net.start(holder())
+    net.start(primary())
     net.run(1)
     net.cut = {(A.instance, B.instance), (B.instance, A.instance)}
     net.run(2)
@@ -237,8 +237,8 @@ def test_a_former_process_is_not_believed_again() -> None:
     assert net.granted(B.instance) == granted
 
 
-def test_a_voter_that_restarts_is_heard_within_a_beat_and_believes_nothing_recorded() -> None:
-    net = Net(a=holder(voters=(B,)), b=voter(B))
+def test_restarted_voter_ignores_replayed_packets_and_grants_within_one_beat() -> None:
+    net = Net(a=primary(voters=(B,)), b=voter(B))
     net.run(1)
     recorded = [out for origin, out in net.sent if origin == A.instance]
     net.cut = {(A.instance, B.instance)}
@@ -256,8 +256,8 @@ def test_a_voter_that_restarts_is_heard_within_a_beat_and_believes_nothing_recor
     assert deadline > net.now + SECOND
 
 
-def test_packets_for_others_and_echoes_of_oneself_are_nothing() -> None:
-    net = Net(a=holder(), b=voter(B))
+def test_misaddressed_and_own_packets_are_ignored() -> None:
+    net = Net(a=primary(), b=voter(B))
     stray = Packet(Kind.BEAT, A.instance, "aa", C.instance, b"x" * 8, 1, epoch=3)
     assert net.machines[B.instance].receive(stray, A.instance, KEY, net.now) == []
     own = replace(stray, sender=B.instance, receiver=B.instance)
@@ -265,73 +265,73 @@ def test_packets_for_others_and_echoes_of_oneself_are_nothing() -> None:
 
 
 def test_voters_are_woken_by_beats_and_seldom_by_each_other() -> None:
-    """Each machine sleeps until it has something to do, or hears something."""
-    net = Net(a=holder())
+    """Each machine sleeps until a timer is due or a packet arrives."""
+    net = Net(a=primary())
     for number, state in enumerate((voter(B), voter(C)), 1):
-        net.now += 70 * MILLISECOND  # no two begin together
+        net.now += 70 * MILLISECOND  # stagger the starts
         net.offset[state.me.instance] = number * 1000 * SECOND
         net.start(state)
-    wakings = dict.fromkeys(ADDRESSES, 0)
+    wakeups = dict.fromkeys(ADDRESSES, 0)
     heard_late = 0
     until = net.now + 20 * SECOND
     while net.now < until:
         instance = min(net.machines, key=lambda i: net.machines[i].due() - net.offset[i])
         net.now = max(net.machines[instance].due() - net.offset[instance], net.now)
         woken = {instance: net.machines[instance].tick(net.clock(instance))}
-        while woken:  # all that is said in this instant
-            wakings = {i: n + (i in woken) for i, n in wakings.items()}
-            arriving = [(i, out) for i, said in woken.items() for out in said]
+        while woken:  # deliver all packets of this exchange
+            wakeups = {i: n + (i in woken) for i, n in wakeups.items()}
+            arriving = [(i, out) for i, packets in woken.items() for out in packets]
             woken = {}
             net.now += MILLISECOND // 4
             for origin, out in arriving:
                 machine = net.machines[out.address]
                 now = net.clock(out.address)
-                said = machine.receive(out.packet, origin, KEY, now)
-                woken.setdefault(out.address, []).extend([*said, *machine.tick(now)])
+                packets = machine.receive(out.packet, origin, KEY, now)
+                woken.setdefault(out.address, []).extend([*packets, *machine.tick(now)])
         heard = net.seen(B.instance, C.instance).heard
         heard_late += heard is not None and net.clock(B.instance) - heard > PROBE + 10 * MILLISECOND
-    assert wakings[B.instance] < 20 * 9
-    assert wakings[C.instance] < 20 * 9
+    assert wakeups[B.instance] < 20 * 9
+    assert wakeups[C.instance] < 20 * 9
     assert not heard_late
 
 
-def test_before_the_agents_word_nothing_is_said() -> None:
-    pulse = FailureDetector(b"s" * 8, 0)
-    assert pulse.tick(SECOND) == []
-    assert pulse.receive(Packet(Kind.BEAT, "a", "b", "c", b"x" * 8, 1), "a", KEY, 0) == []
-    assert not pulse.enforces_deadline
+def test_detector_sends_nothing_before_first_state_from_agent() -> None:
+    detector = FailureDetector(b"s" * 8, 0)
+    assert detector.tick(SECOND) == []
+    assert detector.receive(Packet(Kind.BEAT, "a", "b", "c", b"x" * 8, 1), "a", KEY, 0) == []
+    assert not detector.enforces_deadline
 
 
-def test_the_agent_is_told_when_a_beat_is_missed_and_when_five_are() -> None:
-    net = Net(a=holder(), b=voter(B))
+def test_agent_is_notified_after_one_and_five_missed_beats() -> None:
+    net = Net(a=primary(), b=voter(B))
     net.run(1)
     net.cut = {(A.instance, B.instance)}
     machine = net.machines[B.instance]
     heard = net.seen(B.instance, A.instance).heard
     assert heard is not None
-    told = []
+    notifications = []
     machine.changed = False
     while net.now < 103 * SECOND:
         net.run(0.02)
         if machine.changed:
-            told.append(round((net.clock(B.instance) - heard) / MILLISECOND))
+            notifications.append(round((net.clock(B.instance) - heard) / MILLISECOND))
             machine.changed = False
-    assert len(told) == 2
-    assert 300 <= told[0] <= 340
-    assert 1000 <= told[1] <= 1040
+    assert len(notifications) == 2
+    assert 300 <= notifications[0] <= 340
+    assert 1000 <= notifications[1] <= 1040
 
 
-def test_a_voters_agent_is_told_of_a_lease_that_begins_and_not_of_one_that_goes_on() -> None:
-    net = Net(a=holder(), b=voter(B), c=voter(C))
-    told = []
+def test_voter_agent_is_notified_of_new_grant_but_not_of_extension() -> None:
+    net = Net(a=primary(), b=voter(B), c=voter(C))
+    notifications = []
     machine = net.machines[B.instance]
     for _ in range(50):
         machine.changed = False
         net.run(0.02)
-        told.append(machine.changed and net.granted(B.instance) is not None)
-    assert told.count(True) == 1
+        notifications.append(machine.changed and net.granted(B.instance) is not None)
+    assert notifications.count(True) == 1
 
-    net.machines[A.instance].apply(holder(epoch=4), net.clock(A.instance))
+    net.machines[A.instance].apply(primary(epoch=4), net.clock(A.instance))
     machine.apply(voter(B, epoch=4), net.clock(B.instance))
     machine.changed = False
     net.run(0.3)
@@ -339,9 +339,9 @@ def test_a_voters_agent_is_told_of_a_lease_that_begins_and_not_of_one_that_goes_
     assert machine.view(1).granted_epoch == 4
 
 
-def test_the_agent_is_told_of_a_deadline_that_begins_and_not_of_one_that_moves() -> None:
-    """Whoever is about to lead waits for it; the holder's agent has nothing to do at each beat."""
-    net = Net(a=holder(), b=voter(), c=voter(C))
+def test_agent_is_notified_of_new_deadline_but_not_of_extension() -> None:
+    """A new primary waits for its first deadline. After that, a beat needs no action from the agent."""
+    net = Net(a=primary(), b=voter(), c=voter(C))
     machine = net.machines[A.instance]
     machine.changed = False
     net.run(0.02)
@@ -357,26 +357,26 @@ def test_the_agent_is_told_of_a_deadline_that_begins_and_not_of_one_that_moves()
 
 @settings(max_examples=150, deadline=None)
 @given(st.integers(0, 2**32), st.integers(1, 2))
-def test_whatever_the_network_does_k_voters_stand_behind_the_deadline(seed: int, k: int) -> None:
+def test_k_grants_cover_the_deadline_under_any_network_fault(seed: int, k: int) -> None:
     """Packets are lost, doubled, delayed and reordered; voters promise and processes restart at any time."""
     random = Random(seed)
-    net = Net(a=holder(k=k), b=voter(B), c=voter(C))
-    under_way: list[tuple[int, str, OutgoingPacket]] = []
-    granted: dict[str, int] = {}  # the farthest ever, over restarts: what that voter must wait for
+    net = Net(a=primary(k=k), b=voter(B), c=voter(C))
+    in_flight: list[tuple[int, str, OutgoingPacket]] = []
+    granted: dict[str, int] = {}  # each voter's latest expiry across restarts, which it must wait for
     promised: dict[str, int | None] = {B.instance: None, C.instance: None}
 
     def post(origin: str, packets: list[OutgoingPacket]) -> None:
         for out in packets:
             for _ in range(random.choice([0, 1, 1, 1, 1, 2])):
                 delay = random.choice([1, 1, 5, 50, 500, 2500]) * MILLISECOND
-                under_way.append((net.now + delay, origin, out))
+                in_flight.append((net.now + delay, origin, out))
 
     for _ in range(400):
         net.now += 10 * MILLISECOND
         for instance, machine in net.machines.items():
             post(instance, machine.tick(net.clock(instance)))
-        arrived = [item for item in under_way if item[0] <= net.now]
-        under_way = [item for item in under_way if item[0] > net.now]
+        arrived = [item for item in in_flight if item[0] <= net.now]
+        in_flight = [item for item in in_flight if item[0] > net.now]
         for _, origin, out in arrived:
             answers = net.machines[out.address].receive(out.packet, origin, KEY, net.clock(out.address))
             until = net.granted(out.address)
@@ -384,15 +384,15 @@ def test_whatever_the_network_does_k_voters_stand_behind_the_deadline(seed: int,
                 granted[out.address] = max(until, granted.get(out.address, 0))
             post(out.address, answers)
         if random.random() < 0.005:
-            who = random.choice([A, B, C])
-            state = net.machines[who.instance].state
+            member = random.choice([A, B, C])
+            state = net.machines[member.instance].state
             assert state is not None
             net.start(state)
         if random.random() < 0.003:
-            who = random.choice([B, C])
-            if promised[who.instance] is None:
-                net.machines[who.instance].apply(voter(who, sequence=2, promised=9), net.clock(who.instance))
-                promised[who.instance] = granted.get(who.instance, 0)
+            member = random.choice([B, C])
+            if promised[member.instance] is None:
+                net.machines[member.instance].apply(voter(member, sequence=2, promised=9), net.clock(member.instance))
+                promised[member.instance] = granted.get(member.instance, 0)
         deadline = net.deadline()
         if deadline is not None:
             assert sum(1 for until in granted.values() if until >= deadline) >= k

@@ -1,4 +1,4 @@
-"""A key that is changed reaches the members at different times, and nobody is cut off by that."""
+"""Key rotation disconnects no member, although members receive the new key at different times."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ OLD = b"a" * 32
 NEW = b"b" * 32
 
 
-def test_a_change_of_key(tmp_path: Path) -> None:
+def test_old_and_new_keys_overlap_during_rotation(tmp_path: Path) -> None:
     file = tmp_path / "heartbeat.key"
     file.write_text(OLD.hex() + "\n")
     keys = HeartbeatKeys(str(file))
@@ -23,7 +23,7 @@ def test_a_change_of_key(tmp_path: Path) -> None:
     assert keys.signing_key(0) == OLD
     file.write_text(NEW.hex())
     assert keys.read(10 * SECOND) == ""
-    assert keys.read(11 * SECOND) == ""  # read again and again, it changed once
+    assert keys.read(11 * SECOND) == ""  # rereading does not restart the rotation
     assert keys.signing_key(11 * SECOND) == OLD  # others may not have the new one yet
     assert keys.accepted(11 * SECOND) == (NEW, OLD)
     assert keys.signing_key(190 * SECOND) == NEW
@@ -32,7 +32,7 @@ def test_a_change_of_key(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("text", ["", "xyz", "ab" * 31, "ab" * 33, None])
-def test_a_key_that_cannot_be_read_leaves_the_former_in_force(tmp_path: Path, text: str | None) -> None:
+def test_unreadable_key_file_keeps_previous_key(tmp_path: Path, text: str | None) -> None:
     file = tmp_path / "heartbeat.key"
     file.write_text(OLD.hex())
     keys = HeartbeatKeys(str(file))

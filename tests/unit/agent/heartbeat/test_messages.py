@@ -1,4 +1,4 @@
-"""State and view survive the socket, and what is none of them is refused."""
+"""Encoding and validation of the heartbeat's state and view messages."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ STATE = HeartbeatState(7, "holder", A, 3, A, (B,), 1, {"orders-2": "10.0.0.2"}, 
 VIEW = HeartbeatView(7, 5, (PeerView("orders-2", heard=5, presence="refused", closed_at=4),), 10, 3, 11, 4)
 
 
-def test_there_and_back() -> None:
+def test_state_and_view_round_trip() -> None:
     assert parse_state(json.loads(encode_state(STATE))) == STATE
     bare = HeartbeatState(1, "none", A)
     assert parse_state(json.loads(encode_state(bare))) == bare
@@ -51,12 +51,12 @@ def test_there_and_back() -> None:
         {"lease_renewed": "now"},
     ],
 )
-def test_a_state_that_is_none_is_refused(change: dict[str, Any]) -> None:
+def test_invalid_state_is_rejected(change: dict[str, Any]) -> None:
     with pytest.raises(ValueError, match="not a HeartbeatState"):
         parse_state({**json.loads(encode_state(STATE)), **change})
 
 
 @pytest.mark.parametrize("raw", [b"", b"[]", b"{}", b"{", b'{"at": 1, "peers": [{}], "sequence": 1}'])
-def test_a_view_that_is_none_is_refused(raw: bytes) -> None:
+def test_invalid_view_is_rejected(raw: bytes) -> None:
     with pytest.raises(ValueError, match=r".+"):
         decode_view(raw)

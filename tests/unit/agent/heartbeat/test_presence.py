@@ -1,4 +1,4 @@
-"""Presence against real sockets: a kernel that closes and refuses is told from one that says nothing."""
+"""Presence detection on real sockets distinguishes a closed and refused connection from silence."""
 
 from __future__ import annotations
 
@@ -37,9 +37,9 @@ class Watch:
         )
         self.presence.follow("orders-1", ADDRESS)
 
-    def until(self, what: Callable[[], object], seconds: float = 5) -> None:
+    def until(self, condition: Callable[[], object], seconds: float = 5) -> None:
         end = time.monotonic() + seconds
-        while not what():
+        while not condition():
             assert time.monotonic() < end, self.states
             self.spin()
 
@@ -71,9 +71,9 @@ class Watch:
 
 @pytest.fixture
 def watch() -> Iterator[Watch]:
-    made = Watch()
-    yield made
-    made.close()
+    created = Watch()
+    yield created
+    created.close()
 
 
 def reset(connection: socket.socket) -> None:
@@ -82,7 +82,7 @@ def reset(connection: socket.socket) -> None:
 
 
 @pytest.mark.parametrize("end", [socket.socket.close, reset])
-def test_closed_and_refused_twice(watch: Watch, end: Callable[[socket.socket], None]) -> None:
+def test_close_followed_by_two_refusals_means_refused(watch: Watch, end: Callable[[socket.socket], None]) -> None:
     connection = watch.connected()
     watch.listener.close()
     before = boottime()
@@ -98,15 +98,15 @@ def test_closed_and_refused_twice(watch: Watch, end: Callable[[socket.socket], N
     assert watch.presence.closed_at is not None
 
 
-def test_closed_and_let_in_again_is_alive(watch: Watch) -> None:
+def test_successful_reconnect_means_connected(watch: Watch) -> None:
     watch.connected().close()
     watch.until(lambda: watch.states == ["connected", "closed", "connected"])
 
 
-def test_who_is_heard_after_the_first_refusal_is_not_gone(watch: Watch) -> None:
+def test_refusals_do_not_count_while_heartbeats_arrive(watch: Watch) -> None:
     connection = watch.connected()
     watch.listener.close()
-    watch.heard = boottime() + 100 * MILLISECOND  # packets go on for a while
+    watch.heard = boottime() + 100 * MILLISECOND  # heartbeats continue for a while
     connection.close()
     watch.until(lambda: watch.presence.state == "closed")
     end = time.monotonic() + 0.08
@@ -116,19 +116,19 @@ def test_who_is_heard_after_the_first_refusal_is_not_gone(watch: Watch) -> None:
     watch.until(lambda: watch.presence.state == "refused")
 
 
-def test_a_refusal_without_a_connection_before_says_nothing(watch: Watch) -> None:
+def test_refusal_without_earlier_connection_is_inconclusive(watch: Watch) -> None:
     watch.connected()
-    watch.presence.follow("orders-2", "127.0.0.2")  # nobody listens there
+    watch.presence.follow("orders-2", "127.0.0.2")  # nothing listens on this address
     end = time.monotonic() + 0.7
     while time.monotonic() < end:
         watch.spin()
     assert watch.presence.state == "unknown"
 
 
-def test_silence_is_no_refusal(watch: Watch) -> None:
+def test_silence_is_not_a_refusal(watch: Watch) -> None:
     connection = watch.connected()
     watch.listener.close()
-    # a full backlog: the kernel drops what comes
+    # With a full backlog, the kernel drops new connection attempts.
     full = socket.socket()
     full.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
     full.bind((ADDRESS, watch.port))
@@ -149,13 +149,13 @@ def test_silence_is_no_refusal(watch: Watch) -> None:
         each.close()
 
 
-def test_who_speaks_is_not_pid_1(watch: Watch) -> None:
+def test_peer_that_sends_data_is_not_pid_1(watch: Watch) -> None:
     watch.connected().sendall(b"HTTP/1.1 400 Bad Request")
     watch.until(lambda: "unknown" in watch.states)
     assert watch.presence.closed_at is None
 
 
-def test_another_holder_is_watched_anew(watch: Watch) -> None:
+def test_new_primary_resets_presence(watch: Watch) -> None:
     watch.connected().close()
     watch.until(lambda: watch.presence.state == "closed")
     watch.presence.follow("orders-2", ADDRESS)
@@ -166,13 +166,13 @@ def test_another_holder_is_watched_anew(watch: Watch) -> None:
     assert watch.presence.due() is None
 
 
-def test_after_silence_the_connection_is_made_anew_and_an_outlived_one_found_out(watch: Watch) -> None:
+def test_renew_replaces_connection_and_detects_stale_one(watch: Watch) -> None:
     first = watch.connected()
     watch.presence.renew()
     watch.until(lambda: watch.presence.due() is not None and (watch.presence.due() or 0) > boottime() + SECOND)
     second = watch.accept()
     first.settimeout(5)
-    assert first.recv(1) == b""  # given up for the new one
+    assert first.recv(1) == b""  # replaced by the new connection
     assert watch.states == ["connected"]
     watch.listener.close()
     watch.presence.renew()
@@ -185,13 +185,13 @@ def port() -> Iterator[tuple[selectors.BaseSelector, int]]:
     selector = selectors.DefaultSelector()
     with socket.create_server((ADDRESS, 0)) as free:
         number = free.getsockname()[1]
-    made = PresencePort(selector, Console("test"), socket.AF_INET, number)
+    created = PresencePort(selector, Console("test"), socket.AF_INET, number)
     yield selector, number
     for key in list(selector.get_map().values()):
         assert isinstance(key.fileobj, socket.socket)
         key.fileobj.close()
     selector.close()
-    del made
+    del created
 
 
 def connect(selector: selectors.BaseSelector, number: int, source: str) -> socket.socket:
@@ -210,23 +210,23 @@ def is_held(connection: socket.socket) -> bool:
         return False
 
 
-def test_the_port_holds_a_bounded_number_and_a_peers_newest(port: tuple[selectors.BaseSelector, int]) -> None:
+def test_port_limits_connections_and_keeps_newest_of_each_peer(port: tuple[selectors.BaseSelector, int]) -> None:
     selector, number = port
-    mine = [connect(selector, number, "127.0.0.7") for _ in range(MAX_PER_ADDRESS + 1)]
-    assert [is_held(c) for c in mine] == [False] + [True] * MAX_PER_ADDRESS
+    same_peer = [connect(selector, number, "127.0.0.7") for _ in range(MAX_PER_ADDRESS + 1)]
+    assert [is_held(c) for c in same_peer] == [False] + [True] * MAX_PER_ADDRESS
     others = [connect(selector, number, f"127.0.1.{n}") for n in range(1, MAX_CONNECTIONS)]
     held = sum(1 for key in selector.get_map().values()) - 1
     assert held == MAX_CONNECTIONS
-    assert is_held(mine[-1])
+    assert is_held(same_peer[-1])
     assert not is_held(others[-1])
-    for connection in (*mine, *others):
+    for connection in (*same_peer, *others):
         connection.close()
     for _ in range(MAX_CONNECTIONS):
         poll_once(selector, boottime())
-    assert len(selector.get_map()) == 1  # all let go
+    assert len(selector.get_map()) == 1  # only the listener remains
 
 
-def test_the_port_closes_on_who_speaks(port: tuple[selectors.BaseSelector, int]) -> None:
+def test_port_disconnects_client_that_sends_data(port: tuple[selectors.BaseSelector, int]) -> None:
     selector, number = port
     connection = connect(selector, number, "127.0.0.7")
     connection.sendall(b"GET / HTTP/1.1\r\n\r\n")

@@ -1,4 +1,4 @@
-"""Settings of the stream on a disk that hangs: a write that was given up lands later, and is not the last word."""
+"""A write of the replication settings that times out and completes later does not overwrite newer settings."""
 
 from __future__ import annotations
 
@@ -19,9 +19,7 @@ OLD = StreamSettings(standby_names="ANY 1 (a)")
 NEW = StreamSettings(standby_names="ANY 1 (b)")
 
 
-async def test_what_is_given_back_after_a_write_that_hung_is_what_the_file_says(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_revert_after_hung_write_determines_file_content(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     paths = Paths(volume=tmp_path, run=tmp_path / "run")
     paths.pgdata.mkdir()
     supervisor: Any = None
@@ -29,25 +27,25 @@ async def test_what_is_given_back_after_a_write_that_hung_is_what_the_file_says(
     assert await server.change_stream(lambda _: OLD)
     assert not await server.change_stream(lambda _: OLD)
 
-    goes_on = threading.Event()
+    resume = threading.Event()
     landed = threading.Event()
     write = files.write_durably
 
-    def hangs(*args: Any, **options: Any) -> bool:
-        goes_on.wait(10)
+    def hanging_write(*args: Any, **options: Any) -> bool:
+        resume.wait(10)
         try:
             return write(*args, **options)
         finally:
             landed.set()
 
     monkeypatch.setattr(handle, "DISK", 0.2)
-    monkeypatch.setattr(files, "write_durably", hangs)
+    monkeypatch.setattr(files, "write_durably", hanging_write)
     with pytest.raises(Unavailable):
         await server.change_stream(lambda _: NEW)
     monkeypatch.setattr(handle, "DISK", 5.0)
-    back = asyncio.create_task(server.change_stream(lambda _: OLD))
+    revert = asyncio.create_task(server.change_stream(lambda _: OLD))
     await asyncio.sleep(0.1)
-    goes_on.set()
-    await back
+    resume.set()
+    await revert
     assert await asyncio.to_thread(landed.wait, 10)
     assert parse_stream((paths.pgdata / STREAM_FILE).read_text()) == OLD

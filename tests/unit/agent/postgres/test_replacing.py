@@ -1,4 +1,4 @@
-"""The exchange of a data directory for what a Restore brought, cut off anywhere; and what is cleared away when."""
+"""Crash-safe replacement of a data directory with restored data, and the clean-up of leftovers."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ from matriarch.decide.ha.member import Member
 from matriarch.postgres.restore_marker import MARK
 from tests.unit.support.agent_fakes import FakeInstance, FakeServer
 
-LED = LeaseState(epoch=3, holder=Member("orders-1", "a"), bootstrap="orders-1", system_identifier="7")
+RUNNING = LeaseState(epoch=3, holder=Member("orders-1", "a"), bootstrap="orders-1", system_identifier="7")
 
 
 class Killed(BaseException):
@@ -56,22 +56,22 @@ def contents(volume: Path) -> dict[str, str]:
 EXCHANGED = {"pgdata": "new", "pgdata.before-r1": "old"}
 
 
-def test_what_was_restored_is_the_data_and_what_was_there_is_kept(volume: Path) -> None:
+def test_swap_activates_restored_data_and_keeps_old_data(volume: Path) -> None:
     (volume / "pgdata.rewinding").mkdir()
     (volume / "pgdata.rewinding").rmdir()
-    one = server(volume)
-    assert asyncio.run(one.restored.staged()) == ("r1",)
-    assert asyncio.run(one.restored.current_restore()) == ""
-    asyncio.run(one.restored.swap_in("r1"))
+    postgres = server(volume)
+    assert asyncio.run(postgres.restored.staged()) == ("r1",)
+    assert asyncio.run(postgres.restored.current_restore()) == ""
+    asyncio.run(postgres.restored.swap_in("r1"))
     assert contents(volume) == EXCHANGED
-    assert asyncio.run(one.restored.current_restore()) == "r1"
-    assert asyncio.run(one.restored.staged()) == ()
-    assert asyncio.run(one.restored.replaced()) == ("r1",)
+    assert asyncio.run(postgres.restored.current_restore()) == "r1"
+    assert asyncio.run(postgres.restored.staged()) == ()
+    assert asyncio.run(postgres.restored.replaced()) == ("r1",)
 
 
 @pytest.mark.parametrize("step", range(1, 5))
 @pytest.mark.parametrize("when", ["before", "after"])
-def test_killed_anywhere_it_is_finished_by_the_next(
+def test_swap_killed_at_any_step_completes_after_restart(
     volume: Path, monkeypatch: pytest.MonkeyPatch, step: int, when: str
 ) -> None:
     calls = 0
@@ -95,37 +95,37 @@ def test_killed_anywhere_it_is_finished_by_the_next(
                 server(volume).restored._swap_in("r1")
         else:
             server(volume).restored._swap_in("r1")
-            assert calls == 3, "a step has come that is not tested"
-    again = server(volume)
-    asyncio.run(again.datadir.recover_interrupted())  # as an agent begins: nothing of it is thrown away
+            assert calls == 3, "the swap has a new step that is not tested"
+    restarted = server(volume)
+    asyncio.run(restarted.datadir.recover_interrupted())  # runs at agent start, and must discard nothing
     assert set(contents(volume).values()) == {"old", "new"}
-    if asyncio.run(again.restored.current_restore()) != "r1":  # what the role asks
-        asyncio.run(again.restored.swap_in("r1"))
+    if asyncio.run(restarted.restored.current_restore()) != "r1":  # the same check as in the agent's loop
+        asyncio.run(restarted.restored.swap_in("r1"))
     assert contents(volume) == EXCHANGED
 
 
-def test_only_what_is_whole_and_of_that_restore_takes_the_place(volume: Path) -> None:
-    one = server(volume)
+def test_only_complete_data_of_same_restore_is_swapped_in(volume: Path) -> None:
+    postgres = server(volume)
     with pytest.raises(Refused, match="does not contain the complete data"):
-        asyncio.run(one.restored.swap_in("r2"))
+        asyncio.run(postgres.restored.swap_in("r2"))
     (volume / "pgdata.restored-r1" / MARK).unlink()
-    assert asyncio.run(one.restored.staged()) == ()
+    assert asyncio.run(postgres.restored.staged()) == ()
     with pytest.raises(Refused, match="does not contain the complete data"):
-        asyncio.run(one.restored.swap_in("r1"))
+        asyncio.run(postgres.restored.swap_in("r1"))
     (volume / "pgdata.restored-r1" / MARK).write_text(json.dumps({"restore": "r3"}))
     with pytest.raises(Refused, match="does not contain the complete data"):
-        asyncio.run(one.restored.swap_in("r1"))
+        asyncio.run(postgres.restored.swap_in("r1"))
     assert contents(volume) == {"pgdata": "old", "pgdata.restored-r1": "new"}
 
 
-def test_data_that_is_kept_is_never_written_over(volume: Path) -> None:
+def test_kept_data_is_never_overwritten(volume: Path) -> None:
     directory(volume / "pgdata.before-r1", "older")
     with pytest.raises(Refused, match="already exists"):
         asyncio.run(server(volume).restored.swap_in("r1"))
     assert contents(volume)["pgdata"] == "old"
 
 
-# --- what is cleared away --------------------------------------------------------------------------------------------
+# --- clean-up ---------------------------------------------------------------------------------------------------------
 
 
 def instance(volume: Path, lease: LeaseState | None, *, fresh: bool = True, forget: tuple[str, ...] = ()) -> Any:
@@ -139,62 +139,62 @@ def instance(volume: Path, lease: LeaseState | None, *, fresh: bool = True, forg
     )
 
 
-def test_replaced_data_goes_when_it_is_confirmed_and_not_before(volume: Path) -> None:
+def test_replaced_data_is_deleted_only_after_confirmation(volume: Path) -> None:
     directory(volume / "pgdata.before-r0", "older")
     (volume / "pgdata.restored-r1").rename(volume / "elsewhere")
-    one = instance(volume, LED)
-    asyncio.run(ReplacedData(one).poll())
-    assert one.volume.kept_data == ("r0",)
-    asyncio.run(ReplacedData(instance(volume, LED, forget=("r1", "r"))).poll())
-    asyncio.run(ReplacedData(instance(volume, LED, forget=("r0",), fresh=False)).poll())
+    member = instance(volume, RUNNING)
+    asyncio.run(ReplacedData(member).poll())
+    assert member.volume.kept_data == ("r0",)
+    asyncio.run(ReplacedData(instance(volume, RUNNING, forget=("r1", "r"))).poll())
+    asyncio.run(ReplacedData(instance(volume, RUNNING, forget=("r0",), fresh=False)).poll())
     assert "pgdata.before-r0" in contents(volume)
-    one = instance(volume, LED, forget=("r0",))
-    asyncio.run(ReplacedData(one).poll())
+    member = instance(volume, RUNNING, forget=("r0",))
+    asyncio.run(ReplacedData(member).poll())
     assert contents(volume) == {"pgdata": "old"}
-    assert one.volume.kept_data == ()
+    assert member.volume.kept_data == ()
 
 
 @pytest.mark.parametrize(
     "lease",
     [
         None,
-        suspended(LED, "r1"),
-        mark_restored(suspended(LED, "r1"), "r1"),
-        suspended(LED, "r2"),
+        suspended(RUNNING, "r1"),
+        mark_restored(suspended(RUNNING, "r1"), "r1"),
+        suspended(RUNNING, "r2"),
         initial("orders-1", "r1"),
     ],
 )
-def test_a_copy_stays_while_the_lease_may_still_want_it(volume: Path, lease: LeaseState | None) -> None:
+def test_staged_data_is_kept_while_lease_may_need_it(volume: Path, lease: LeaseState | None) -> None:
     asyncio.run(ReplacedData(instance(volume, lease)).poll())
     assert "pgdata.restored-r1" in contents(volume)
 
 
-def test_a_copy_that_nobody_waits_for_goes(volume: Path) -> None:
-    asyncio.run(ReplacedData(instance(volume, LED, fresh=False)).poll())
-    assert "pgdata.restored-r1" in contents(volume), "a Lease of yesterday says nothing"
-    (volume / "pgdata.restored-r2").mkdir()  # half removed by an agent that was killed over it
+def test_abandoned_staged_data_is_deleted(volume: Path) -> None:
+    asyncio.run(ReplacedData(instance(volume, RUNNING, fresh=False)).poll())
+    assert "pgdata.restored-r1" in contents(volume), "a stale Lease must not cause a deletion"
+    (volume / "pgdata.restored-r2").mkdir()  # left by an agent that was killed during the removal
     (volume / "pgdata.restored-r2" / "PG_VERSION").write_text("half")
-    asyncio.run(ReplacedData(instance(volume, LED)).poll())
+    asyncio.run(ReplacedData(instance(volume, RUNNING)).poll())
     assert contents(volume) == {"pgdata": "old"}
 
 
-def test_data_that_cannot_be_read_does_not_stand_in_the_way_of_what_replaces_it(volume: Path) -> None:
+def test_unreadable_data_does_not_block_restore(volume: Path) -> None:
     """The case of a restore without a safety backup: there is no control file, and the Lease names this very member."""
 
     async def damaged() -> None:
         raise Corrupt("no control file")
 
-    def looking(lease: LeaseState) -> Loop:
-        one = FakeInstance(
+    def loop_with(lease: LeaseState) -> Loop:
+        member = FakeInstance(
             server=FakeServer(control_data=damaged), lease=lease, postgres=PostgresState(system_identifier="")
         )
         loop = Loop.__new__(Loop)
-        loop._instance = cast(Any, one)
+        loop._instance = cast(Any, member)
         loop._timeline = 0
         loop._follower = cast(Any, SimpleNamespace(repair=SimpleNamespace(unreadable=lambda _: False)))
         return loop
 
-    assert asyncio.run(looking(mark_restored(suspended(LED, "r1"), "r1"))._data()) == "broken"
-    assert asyncio.run(looking(suspended(LED, "r1"))._data()) == "broken"
+    assert asyncio.run(loop_with(mark_restored(suspended(RUNNING, "r1"), "r1"))._data()) == "broken"
+    assert asyncio.run(loop_with(suspended(RUNNING, "r1"))._data()) == "broken"
     with pytest.raises(Corrupt):
-        asyncio.run(looking(LED)._data())
+        asyncio.run(loop_with(RUNNING)._data())

@@ -1,4 +1,4 @@
-"""The kept session, when it is closed while a question is under way."""
+"""Closing a persistent session while a query is running."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from matriarch.common.errors import Unavailable
 
 
 class _Connection:
-    """A session whose query waits until the session is closed, as a server that is taken away leaves it."""
+    """A connection whose query hangs until it is closed, as when the server disappears."""
 
     def __init__(self) -> None:
         self.asked = asyncio.Event()
@@ -35,7 +35,7 @@ class _Connection:
         self.closed.set()
 
 
-async def test_a_session_closed_under_a_question_is_unavailable(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_closing_session_during_query_raises_unavailable(monkeypatch: pytest.MonkeyPatch) -> None:
     connection = _Connection()
 
     async def connect(**settings: Any) -> _Connection:
@@ -43,8 +43,8 @@ async def test_a_session_closed_under_a_question_is_unavailable(monkeypatch: pyt
 
     monkeypatch.setattr(asyncpg, "connect", connect)
     sessions = Sessions(Path("/nowhere"))
-    question = asyncio.create_task(sessions.fetch("status", "SELECT 1", timeout=10))
+    query = asyncio.create_task(sessions.fetch("status", "SELECT 1", timeout=10))
     await connection.asked.wait()
     await sessions.close()
     with pytest.raises(Unavailable, match="unknown protocol state"):
-        await question
+        await query

@@ -1,4 +1,4 @@
-"""What is kept of the history files: each is read once, and what they have in common is there once."""
+"""Caching of timeline history files, and the handling of WAL files that are not archived yet."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ def _write(folder: Path, timeline: int) -> None:
     (folder / history_file(timeline)).write_text(text)
 
 
-def test_after_many_failovers_a_switch_is_kept_once_and_not_once_in_each_file(tmp_path: Path) -> None:
+def test_histories_share_their_common_switches_in_memory(tmp_path: Path) -> None:
     newest = 60
     for timeline in range(2, newest + 1):
         _write(tmp_path, timeline)
@@ -35,9 +35,7 @@ def test_a_file_that_was_written_again_is_read_again(tmp_path: Path) -> None:
     assert wal_files.read_history(tmp_path, 9) == ()
 
 
-def test_after_thousands_of_failovers_a_look_reads_no_history_whole(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_listing_thousands_of_histories_parses_none(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     newest = 3000
     switches = [f"{t}\t0/{t << 12:08X}\tno recovery target specified\n" for t in range(1, newest)]
     for timeline in range(2, newest + 1, 2):
@@ -56,7 +54,7 @@ def test_after_thousands_of_failovers_a_look_reads_no_history_whole(
     assert parsed == [newest]
 
 
-def test_what_is_archived_and_not_needed_goes_and_nothing_else(tmp_path: Path) -> None:
+def test_only_archived_and_unneeded_segments_are_removed(tmp_path: Path) -> None:
     (tmp_path / "archive_status").mkdir()
     for number, mark in ((1, "done"), (2, "ready"), (3, "done"), (4, "done")):
         name = segment_name(1, number * SEGMENT_SIZE)
@@ -69,8 +67,8 @@ def test_what_is_archived_and_not_needed_goes_and_nothing_else(tmp_path: Path) -
     assert len(list((tmp_path / "archive_status").iterdir())) == 3
 
 
-def test_what_waits_for_the_archive_outlives_a_rewind(tmp_path: Path) -> None:
-    """The source got its copy when the store was away, and pg_basebackup noted as stored what came along."""
+def test_unarchived_wal_survives_rewind(tmp_path: Path) -> None:
+    """The source was cloned during a store outage, and pg_basebackup marked the copied WAL as archived."""
     pg_wal = tmp_path / "pg_wal"
     kept = tmp_path / "wal"
     status = pg_wal / "archive_status"
@@ -101,7 +99,7 @@ def test_a_rewind_preserves_an_unmarked_segment_but_no_recycled_file(tmp_path: P
     assert clone.preserve_wal(data.wal, tmp_path / "kept") == {segment_name(1, 2 * SEGMENT_SIZE)}
 
 
-def test_a_new_copy_knows_nothing_of_the_archive(tmp_path: Path) -> None:
+def test_new_clone_marks_all_wal_as_unarchived(tmp_path: Path) -> None:
     status = tmp_path / "pg_wal" / "archive_status"
     status.mkdir(parents=True)
     for name in ("000000010000000000000002.done", "00000002.history.done"):

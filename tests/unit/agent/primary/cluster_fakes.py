@@ -26,18 +26,18 @@ from tests.unit.support.herd import QUORUM, A, Api, B, C, Postgres
 
 
 class Beats:
-    """The heartbeat's rules, without its process."""
+    """The heartbeat logic, without its process."""
 
     def __init__(self, now: int) -> None:
-        self.pulse = FailureDetector(secrets.token_bytes(8), now)
+        self.detector = FailureDetector(secrets.token_bytes(8), now)
         self.sequence = 0
 
     @property
     def view(self) -> HeartbeatView:
-        return self.pulse.view(self.sequence)
+        return self.detector.view(self.sequence)
 
     async def send(self, state: HeartbeatState) -> None:
-        self.pulse.apply(state, instance.boottime())
+        self.detector.apply(state, instance.boottime())
         self.sequence = state.sequence
 
 
@@ -54,7 +54,7 @@ class Cluster:
         self.a = self.members["1"] = self._member(A, role)
 
     def _member(self, me: Member, role: ServerRole) -> Instance:
-        made = Instance(
+        member = Instance(
             SimpleNamespace(instance=me.instance, cluster="orders", namespace="prod", node="n1"),  # type: ignore[arg-type]
             SimpleNamespace(),  # type: ignore[arg-type]
             self.api,  # type: ignore[arg-type]
@@ -70,13 +70,13 @@ class Cluster:
             addresses={f"orders-{i}": str(i) for i in (1, 2, 3)},
             postgres=PostgresState(last_served=self.now),
         )
-        made.server.queries.status = hangs  # type: ignore[method-assign]
-        made.leases.observe(self.api.object)
-        made.postgres.status = SimpleNamespace(position=WalPosition(1, 1))  # type: ignore[assignment]
-        return made
+        member.server.queries.status = hangs  # type: ignore[method-assign]
+        member.leases.observe(self.api.object)
+        member.postgres.status = SimpleNamespace(position=WalPosition(1, 1))  # type: ignore[assignment]
+        return member
 
     async def live(self, seconds: float) -> None:
-        """Beats and renewals, until `seconds` have passed."""
+        """Simulate heartbeats and Lease renewals for `seconds`."""
         for member in self.members.values():
             await member.sync_heartbeat()
         tasks = [asyncio.create_task(renewals.keep_renewing(m)) for m in self.members.values()]
@@ -84,20 +84,20 @@ class Cluster:
             self.now += 200 * MILLISECOND
             for _ in range(8):  # turns of the event loop: a renewal needs a few
                 await asyncio.sleep(0)
-            packets = [(str(i), out) for i, m in self.members.items() for out in pulse(m).tick(self.now)]
+            packets = [(str(i), out) for i, m in self.members.items() for out in detector(m).tick(self.now)]
             while packets:
                 sender, out = packets.pop()
                 if (to := self.members.get(out.address)) is not None:
-                    answers = pulse(to).receive(out.packet, sender, b"", self.now)
+                    answers = detector(to).receive(out.packet, sender, b"", self.now)
                     packets += [(out.address, answer) for answer in answers]
         for task in tasks:
             task.cancel()
 
 
 async def hangs(**_: object) -> None: ...
-def pulse(member: Instance) -> FailureDetector:
+def detector(member: Instance) -> FailureDetector:
     assert isinstance(member.heartbeat, Beats)
-    return member.heartbeat.pulse
+    return member.heartbeat.detector
 
 
 TWO = replace(QUORUM, voters=(B,))

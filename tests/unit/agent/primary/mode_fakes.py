@@ -35,8 +35,11 @@ ALONE = replace(QUORUM, mode="alone", voters=(), k=0)
 
 
 class Api:
-    """One Lease. `fail`: what becomes of the next writes, one word each: lost, late, unanswered, or cut: late, and
-    nothing answers any more."""
+    """An API server with one Lease.
+
+    `fail` lists the faults of the next writes: "lost" (never applied), "late" (may be applied later), "unanswered"
+    (applied without a response) or "cut" (late, and the server becomes unreachable).
+    """
 
     def __init__(self, state: LeaseState) -> None:
         self.version = 10
@@ -69,15 +72,15 @@ class Api:
     async def replace(self, obj: dict[str, Any], **_: object) -> dict[str, Any]:
         if self.down:
             raise Unavailable("no API server")
-        fate = self.fail.pop(0) if self.fail else ""
-        if fate in ("late", "cut"):
+        fault = self.fail.pop(0) if self.fail else ""
+        if fault in ("late", "cut"):
             self.late.append(obj)
-        self.down = fate == "cut"
-        if fate in ("late", "lost", "cut"):
-            raise Unavailable(fate)
+        self.down = fault == "cut"
+        if fault in ("late", "lost", "cut"):
+            raise Unavailable(fault)
         self.land(obj)
-        if fate == "unanswered":
-            raise Unavailable(fate)
+        if fault == "unanswered":
+            raise Unavailable(fault)
         return self.object
 
     def land(self, obj: dict[str, Any]) -> None:
@@ -87,19 +90,19 @@ class Api:
 
 
 class Beats:
-    """The heartbeat process's rules, without sockets: nobody answers, so only renewals keep the fence away."""
+    """The heartbeat logic without sockets. No peer replies, so only Lease renewals extend the deadline."""
 
     def __init__(self) -> None:
-        self.pulse = FailureDetector(b"12345678", boottime())
+        self.detector = FailureDetector(b"12345678", boottime())
         self.last: HeartbeatState | None = None
 
     async def send(self, state: HeartbeatState) -> None:
         self.last = state
-        self.pulse.apply(state, boottime())
+        self.detector.apply(state, boottime())
 
     @property
     def view(self) -> HeartbeatView:
-        return self.pulse.view(self.last.sequence if self.last else 0)
+        return self.detector.view(self.last.sequence if self.last else 0)
 
     async def in_force(self, sequence: int, within: float) -> bool:
         return self.last is not None and self.last.sequence >= sequence
@@ -109,29 +112,29 @@ class Beats:
 
 
 class Postgres(FakeServer):
-    """Remembers what it was told; `fail`: the call that does not answer."""
+    """Records the standby names that are set. `fail` names a call that raises Unavailable."""
 
     def __init__(self) -> None:
         self.names: list[str] = []
         self.fail = ""
 
     async def set_standby_names(self, value: str, **_: object) -> None:
-        self._maybe("set_standby_names")
+        self._maybe_fail("set_standby_names")
         self.names.append(value)
 
     async def probe_sync_rep(self, **_: object) -> bool:
-        self._maybe("probe_sync_rep")
+        self._maybe_fail("probe_sync_rep")
         return True
 
     async def barrier(self, *_: object, **__: object) -> None:
-        self._maybe("barrier")
+        self._maybe_fail("barrier")
 
-    def _maybe(self, call: str) -> None:
+    def _maybe_fail(self, call: str) -> None:
         if call == self.fail:
             raise Unavailable(call)
 
 
-class Guardian:
+class FakeSupervisor:
     armed = False
 
     async def arm(self) -> None:
@@ -142,13 +145,13 @@ class Guardian:
 
 
 class Stage:
-    """A holder that leads in `state` and should come to what `asynchronous` says."""
+    """A primary whose Lease starts at `state`, and whose desired mode depends on `asynchronous`."""
 
     def __init__(self, state: LeaseState, *, asynchronous: bool, instances: int = 3) -> None:
         self.api = Api(state)
         self.beats = Beats()
         self.postgres = Postgres()
-        self.guardian = Guardian()
+        self.guardian = FakeSupervisor()
         names = NAMES[:instances]
         config = ClusterConfig(
             1, names, 0 if asynchronous or instances == 1 else 1, required=not asynchronous, asynchronous=asynchronous
@@ -196,15 +199,15 @@ class Stage:
         self.check()
 
     def check(self) -> None:
-        """Whatever the Lease says, or may say when a late write lands, keeps to the fence that it stands for."""
+        """Assert that fencing matches the current Lease, and every Lease that a late write could produce."""
         for state in (self.api.state, *(lease_codec.from_manifest(o).state for o in self.live())):
             sent = self.beats.last
             if state.mode == "alone" or state.epoch != 5:
                 continue
-            assert self.guardian.armed, f"a Lease of {state.mode} while nothing ends the holder"
+            assert self.guardian.armed, f"the Lease is in {state.mode} mode, but the fence is not armed"
             assert sent is not None
             assert sent.fence
-            assert sent.by_lease or state.mode != "async", "a Lease of async while the fence counts by something else"
+            assert sent.by_lease or state.mode != "async", "in async mode the deadline must follow Lease renewals"
 
     def live(self) -> list[dict[str, Any]]:
         """Late writes that can still land."""

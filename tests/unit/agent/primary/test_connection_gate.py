@@ -1,4 +1,4 @@
-"""When a new primary lets clients in: by what is newer than its promotion, and before anything else that can wait."""
+"""A new primary opens its connection gate based on status read after the promotion, and before less urgent work."""
 
 from __future__ import annotations
 
@@ -41,11 +41,11 @@ LEASE = LeaseState(
 
 @dataclass
 class World:
-    """PostgreSQL runs on `runs`; what the agent saw of it last is `seen`."""
+    """A fake primary. PostgreSQL runs on timeline `runs`, and the agent last observed timeline `seen`."""
 
     runs: int
     seen: int
-    did: list[str] = field(default_factory=list)
+    calls: list[str] = field(default_factory=list)
     rules: list[str] = field(default_factory=list)
     confirms: int = 1
     space: Space = field(default_factory=Space)
@@ -60,20 +60,20 @@ class World:
             return names[: self.confirms]
 
         async def pass_segment() -> None:
-            self.did.append("segment")
+            self.calls.append("segment")
 
-        async def look(**_: object) -> Any:
-            self.made.postgres.status = SimpleNamespace(timeline=self.runs)
-            return self.made.postgres.status
+        async def poll(**_: object) -> Any:
+            self.primary.postgres.status = SimpleNamespace(timeline=self.runs)
+            return self.primary.postgres.status
 
         async def arm() -> None:
-            self.did.append("arm")
+            self.calls.append("arm")
 
-        async def lead_here(epoch: int) -> None:
-            self.did.append("rw")
+        async def route_writes_here(epoch: int) -> None:
+            self.calls.append("rw")
 
         async def replication(**_: object) -> list[Any]:
-            self.did.append("round")
+            self.calls.append("round")
             return []
 
         async def narrow_standby_names(rule: str) -> None:
@@ -82,7 +82,7 @@ class World:
         async def standby_names() -> str:
             return self.running
 
-        self.made: Any = FakeInstance(
+        self.primary: Any = FakeInstance(
             lease=LEASE,
             config=SimpleNamespace(number=2, required=False, desired_quorum=None),
             is_holder=True,
@@ -98,16 +98,16 @@ class World:
                 standby_names=standby_names,
             ),
             volume=VolumeState(space=self.space),
-            poll_postgres=look,
+            poll_postgres=poll,
             arm=arm,
             report=StatusReport(warnings={}, state="", reason=""),
             leases=SimpleNamespace(settled=self.settled),
-            routing=SimpleNamespace(route_writes_here=lead_here, routes_to=lambda *_: True),
+            routing=SimpleNamespace(route_writes_here=route_writes_here, routes_to=lambda *_: True),
             env=SimpleNamespace(instance="orders-1", pod_ip="10.0.0.1"),
             addresses={},
             config_read=ConfigRead(task=None),
         )
-        return self.made
+        return self.primary
 
 
 @pytest.fixture(autouse=True)
@@ -119,25 +119,25 @@ def _configuration(monkeypatch: pytest.MonkeyPatch) -> None:
         monkeypatch.setattr(module, "standby_names", lambda *_: "")
 
 
-async def test_what_was_seen_before_the_promotion_does_not_keep_the_door_shut() -> None:
+async def test_status_from_before_promotion_does_not_keep_gate_closed() -> None:
     world = World(runs=CLAIM, seen=CLAIM - 1)
     await world.leadership().try_open_gate()
-    assert world.made.gate.state == "open"
+    assert world.primary.gate.state == "open"
 
 
-async def test_commits_wait_for_those_alone_who_have_the_timeline_from_its_beginning() -> None:
-    """PostgreSQL would take the word of a voter with a gap, too, once such a one streams."""
+async def test_commits_wait_only_for_voters_with_the_whole_timeline() -> None:
+    """PostgreSQL would also accept the acknowledgement of a streaming voter that has a WAL gap."""
     one = World(runs=CLAIM, seen=CLAIM)
     both = World(runs=CLAIM, seen=CLAIM, confirms=2)
     first = one.leadership()
     await first.try_open_gate()
     assert one.rules == [render_names(1, [str(B)])]
-    assert first.voters.names is None, "it was told and not waited for: the next round makes sure"
-    everybody = render_names(1, [str(B), str(C)])
+    assert first.voters.names is None, "the setting is unconfirmed until the next round"
+    all_voters = render_names(1, [str(B), str(C)])
     leadership = both.leadership()
-    leadership.voters.names = everybody
+    leadership.voters.names = all_voters
     await leadership.try_open_gate()
-    assert (both.made.gate.state, both.rules) == ("open", []), "it runs with that already"
+    assert (both.primary.gate.state, both.rules) == ("open", []), "the setting is already in effect"
 
 
 @pytest.mark.parametrize(
@@ -149,55 +149,53 @@ async def test_commits_wait_for_those_alone_who_have_the_timeline_from_its_begin
         (False, "", render_names(1, [str(B), str(C)])),
     ],
 )
-async def test_a_voter_whose_removal_may_still_land_acknowledges_nothing(
-    settled: bool, running: str, rule: str
-) -> None:
-    """The agent was started again beside its PostgreSQL, and the API server takes no write of its own yet."""
+async def test_voter_with_pending_removal_cannot_acknowledge_commits(settled: bool, running: str, rule: str) -> None:
+    """The agent restarted while PostgreSQL kept running, and has not yet written to the API server."""
     world = World(runs=CLAIM, seen=CLAIM, confirms=2, settled=settled, running=running)
     leadership = world.leadership()
     await leadership.voters.adopt()
     guard = None if settled or not running else Guard((B, C), 2) if "ANY 2" in running else Guard((B,), 1)
-    assert world.made.fencing.guard_override == guard
+    assert world.primary.fencing.guard_override == guard
     await leadership.try_open_gate()
-    assert world.made.gate.state == "open"
+    assert world.primary.gate.state == "open"
     assert world.rules == [rule]
 
 
-async def test_a_winner_lets_nobody_in_before_it_knows_the_configuration_of_now() -> None:
-    """A Restore in place may have had clients sent away while this member was silent."""
+async def test_gate_stays_closed_until_current_config_is_read() -> None:
+    """An in-place Restore may have locked clients out while this member was unreachable."""
     world = World(runs=CLAIM, seen=CLAIM)
     leadership = world.leadership()
     answer = asyncio.Event()
-    world.made.config_read.task = asyncio.create_task(answer.wait())
+    world.primary.config_read.task = asyncio.create_task(answer.wait())
     await leadership.try_open_gate()
-    assert (world.made.gate.state, world.did) == ("closed", [])
+    assert (world.primary.gate.state, world.calls) == ("closed", [])
     answer.set()
-    await world.made.config_read.task
+    await world.primary.config_read.task
     await leadership.try_open_gate()
-    assert world.made.gate.state == "open"
+    assert world.primary.gate.state == "open"
 
 
-async def test_it_stays_shut_on_another_timeline_than_was_claimed() -> None:
+async def test_gate_stays_closed_on_unclaimed_timeline() -> None:
     world = World(runs=CLAIM + 1, seen=CLAIM - 1)
     await world.leadership().try_open_gate()
-    assert (world.made.gate.state, world.made.gate.reason) == (
+    assert (world.primary.gate.state, world.primary.gate.reason) == (
         "closed",
         "PostgreSQL is on timeline 8, but timeline 7 was claimed",
     )
 
 
-async def test_with_the_door_the_write_service_is_led_here_and_the_rest_waits_for_the_clients() -> None:
+async def test_opening_gate_routes_writes_and_defers_other_work() -> None:
     world = World(runs=CLAIM, seen=CLAIM)
     leadership = world.leadership()
     await leadership.try_open_gate()
-    assert world.did == ["arm", "rw"]
+    assert world.calls == ["arm", "rw"]
     pause = await leadership.tick()
     assert 0 < pause <= primary_leadership.CLIENTS_FIRST / SECOND
-    assert world.did == ["arm", "rw"]
+    assert world.calls == ["arm", "rw"]
 
 
-async def test_it_opens_before_anything_that_waits_for_the_api_server(monkeypatch: pytest.MonkeyPatch) -> None:
-    """A primary that starts again while the API server hangs: each of its answers is waited for."""
+async def test_gate_opens_before_any_call_that_waits_for_api_server(monkeypatch: pytest.MonkeyPatch) -> None:
+    """If the API server hangs while a primary restarts, each call would delay clients."""
 
     async def hangs(*_: object) -> None:
         await asyncio.sleep(60)
@@ -208,22 +206,22 @@ async def test_it_opens_before_anything_that_waits_for_the_api_server(monkeypatc
     monkeypatch.setattr(leadership.voters, "reconcile", hangs)
     async with asyncio.timeout(1):
         await leadership.tick()
-    assert world.made.gate.state == "open"
+    assert world.primary.gate.state == "open"
 
 
-async def test_a_bootstrap_that_fails_waits_for_the_clients_and_then_between_its_tries(
+async def test_failing_bootstrap_runs_after_gate_opens_and_backs_off(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """Each writes to WAL and catalogs."""
+    """Each attempt writes to the WAL and the catalogs."""
     world = World(runs=CLAIM, seen=CLAIM, confirms=0)
     now = SECOND
-    tries = []
+    attempts = []
     monkeypatch.setattr(primary_leadership, "boottime", lambda: now)
 
-    async def nothing(*_: object, **__: object) -> None: ...
+    async def noop(*_: object, **__: object) -> None: ...
 
     async def fails() -> None:
-        tries.append(now)
+        attempts.append(now)
         raise Unavailable("permission denied")
 
     leadership = world.leadership()
@@ -235,36 +233,36 @@ async def test_a_bootstrap_that_fails_waits_for_the_clients_and_then_between_its
         "_check_sync_commit_overrides",
         "_check_xid_ages",
     ):
-        monkeypatch.setattr(leadership, duty, nothing)
+        monkeypatch.setattr(leadership, duty, noop)
     for part in (leadership.voters, leadership.destinations):
-        monkeypatch.setattr(part, "reconcile", nothing)
-    monkeypatch.setattr(primary_leadership, "maintain_site_slots", nothing)
+        monkeypatch.setattr(part, "reconcile", noop)
+    monkeypatch.setattr(primary_leadership, "maintain_site_slots", noop)
     monkeypatch.setattr(leadership, "_bootstrap", fails)
-    world.made.server.bootstrap.grant_connect = nothing
-    world.made.routing.forget_labels = lambda: None
+    world.primary.server.bootstrap.grant_connect = noop
+    world.primary.routing.forget_labels = lambda: None
     await leadership.tick()
-    assert (world.made.gate.state, tries) == ("closed", [])
+    assert (world.primary.gate.state, attempts) == ("closed", [])
     world.confirms = 1
     await leadership.try_open_gate()
     for _ in range(60):
         now += SECOND // 5
         await leadership.tick()
-        assert not tries or world.made.report.warnings["bootstrap"] == "permission denied"
-    assert 2 <= len(tries) <= 3
+        assert not attempts or world.primary.report.warnings["bootstrap"] == "permission denied"
+    assert 2 <= len(attempts) <= 3
 
 
-@pytest.mark.parametrize(("state", "did"), [("ok", ["segment"]), ("full", []), ("low", [])])
-async def test_a_volume_without_room_gets_no_new_segment(state: State, did: list[str]) -> None:
-    """Who waits for a voter goes on in the next one, which may wake that up; without room PostgreSQL ends by it."""
+@pytest.mark.parametrize(("state", "calls"), [("ok", ["segment"]), ("full", []), ("low", [])])
+async def test_no_segment_switch_without_free_space(state: State, calls: list[str]) -> None:
+    """A segment switch may wake a voter that the primary waits for, but crashes PostgreSQL on a full volume."""
     world = World(runs=CLAIM, seen=CLAIM, confirms=0, space=Space(1 << 30, 19 << 20, state=state))
     leadership = world.leadership()
     leadership._begun -= 2 * SECOND
     await leadership.try_open_gate()
-    assert world.did == did
+    assert world.calls == calls
 
 
-async def test_the_bug_of_empty_names_outlasts_the_door(monkeypatch: pytest.MonkeyPatch) -> None:
-    """It is built in for the histories under faults, which have to find its lost writes."""
+async def test_empty_names_mutant_survives_opening_the_gate(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The fault-injection histories use this mutant, and must detect the writes that it loses."""
     monkeypatch.setattr(voters.Voters, "wanted_names", mutated(voters, "empty-names").Voters.wanted_names)
     world = World(runs=CLAIM, seen=CLAIM)
     both = render_names(1, [str(B), str(C)])
@@ -281,20 +279,20 @@ async def test_voters_are_asked_for_this_epochs_first_record_and_all_since_the_f
         asked.append((lsn, fork))
         return names
 
-    world.made.server.quorum.flushed_by = flushed_by
+    world.primary.server.quorum.flushed_by = flushed_by
     await leadership.try_open_gate()
     assert asked == [(500, 400)]
 
 
-async def test_it_waits_until_its_predecessor_can_serve_no_reads() -> None:
+async def test_gate_waits_for_lease_of_previous_primary() -> None:
     world = World(runs=CLAIM, seen=CLAIM)
     leadership = world.leadership()
     leadership.gate_not_before = boottime() + 60 * SECOND
     await leadership.try_open_gate()
-    assert (world.made.gate.state, world.made.gate.reason) == (
+    assert (world.primary.gate.state, world.primary.gate.reason) == (
         "closed",
         "the previous primary's lease has not expired yet",
     )
     leadership.gate_not_before = 0
     await leadership.try_open_gate()
-    assert world.made.gate.state == "open"
+    assert world.primary.gate.state == "open"

@@ -1,4 +1,4 @@
-"""Readers are led to streaming replicas; one that led before is asked whether it lets them in."""
+"""Reads are routed to streaming replicas, after checking that they accept clients."""
 
 from __future__ import annotations
 
@@ -39,37 +39,37 @@ def _readers(peers: _Peers) -> ReadableReplicas:
     return ReadableReplicas(instance)  # type: ignore[arg-type]
 
 
-async def test_replicas_that_stream_and_let_clients_in(peers: _Peers) -> None:
+async def test_only_streaming_replicas_that_accept_clients_are_readable(peers: _Peers) -> None:
     peers.says = {"lets_in": True}
-    of = _readers(peers)
-    late, homeless = _sender("orders-3"), _sender("orders-4")  # late on purpose; of no known address
-    assert await _told(of, _sender("orders-2"), late, homeless) == {"orders-2"}
-    assert await _told(of, _sender("orders-2"), late, homeless) == {"orders-2"}
+    replicas = _readers(peers)
+    delayed, no_address = _sender("orders-3"), _sender("orders-4")
+    assert await _told(replicas, _sender("orders-2"), delayed, no_address) == {"orders-2"}
+    assert await _told(replicas, _sender("orders-2"), delayed, no_address) == {"orders-2"}
     assert peers.asked == ["orders-2"], "once for each stream"
-    assert of.readable([_sender("orders-2", "catchup")]) == frozenset()
+    assert replicas.readable([_sender("orders-2", "catchup")]) == frozenset()
     peers.says = {"lets_in": False}
-    assert await _told(of, _sender("orders-2")) == frozenset(), "its server was started again"
+    assert await _told(replicas, _sender("orders-2")) == frozenset(), "its server was started again"
 
 
 @pytest.mark.parametrize("later", [{"lets_in": True}, {}])
-async def test_one_whose_door_is_shut_is_asked_again(
+async def test_replica_with_closed_gate_is_asked_again(
     peers: _Peers, later: dict[str, Any], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(destinations, "ASK_EVERY", 0)
-    of = _readers(peers)
-    for says in ({"lets_in": False}, Unavailable("no answer")):
-        peers.says = says
-        assert await _told(of, _sender("orders-2")) == frozenset()
+    replicas = _readers(peers)
+    for reply in ({"lets_in": False}, Unavailable("no answer")):
+        peers.says = reply
+        assert await _told(replicas, _sender("orders-2")) == frozenset()
     await asyncio.sleep(0.01)
     peers.says = later
-    assert await _told(of, _sender("orders-2")) == {"orders-2"}
+    assert await _told(replicas, _sender("orders-2")) == {"orders-2"}
 
 
 async def test_a_new_stream_does_not_wait_for_the_next_round(peers: _Peers) -> None:
-    of = _readers(peers)
-    assert await _told(of, _sender("orders-2")) == frozenset()
+    replicas = _readers(peers)
+    assert await _told(replicas, _sender("orders-2")) == frozenset()
     peers.says = {"lets_in": True}
-    assert await _told(of, _sender("orders-2"), _sender("orders-1")) == {"orders-1", "orders-2"}
+    assert await _told(replicas, _sender("orders-2"), _sender("orders-1")) == {"orders-1", "orders-2"}
 
 
 def test_a_pod_knows_when_the_write_service_left_it() -> None:
@@ -84,7 +84,7 @@ def test_a_pod_knows_when_the_write_service_left_it() -> None:
     assert routing.last_routed_here(5) == left
 
 
-def test_a_new_agent_takes_a_move_that_it_did_not_see_for_a_new_one() -> None:
+def test_new_agent_treats_unobserved_route_change_as_recent() -> None:
     routing = _routing()
     routing.observe(_slice(["192.0.2.2"], "192.0.2.3,192.0.2.1"))
     assert routing.last_routed_here(5) > 5
@@ -102,16 +102,16 @@ class _Kube:
         return obj
 
 
-async def test_a_move_writes_down_from_where() -> None:
+async def test_route_change_records_previous_addresses() -> None:
     kube = _Kube()
     routing = _routing(kube=kube)
     routing.observe(_slice(["192.0.2.1"], "192.0.2.3,192.0.2.2,192.0.2.7,192.0.2.8"))
     await routing.write(4, {"rw": endpoints(["orders-2"], ADDRESSES)})
-    notes = kube.written[0]["metadata"]["annotations"]
-    assert notes == {EPOCH: "4", LED_BEFORE: "192.0.2.1,192.0.2.3,192.0.2.7,192.0.2.8"}
+    annotations = kube.written[0]["metadata"]["annotations"]
+    assert annotations == {EPOCH: "4", LED_BEFORE: "192.0.2.1,192.0.2.3,192.0.2.7,192.0.2.8"}
 
 
-async def test_a_new_primary_leads_the_write_service_to_itself_and_nothing_else() -> None:
+async def test_new_primary_updates_only_the_write_service() -> None:
     kube = _Kube()
     routing = Routing(kube, Environment("orders", "n", "orders-2", "192.0.2.2", "uid", "node", "claim"))  # type: ignore[arg-type]
     routing.observe(_slice(["192.0.2.1"]))
@@ -121,29 +121,29 @@ async def test_a_new_primary_leads_the_write_service_to_itself_and_nothing_else(
     assert [e["addresses"] for e in written["endpoints"]] == [["192.0.2.2"]]
     routing.observe(written)
     await routing.route_writes_here(4)
-    assert len(kube.written) == 1, "it leads there already"
+    assert len(kube.written) == 1, "the route is already correct"
     routing.observe({**written, "metadata": {**written["metadata"], "annotations": {EPOCH: "5"}}})
     with pytest.raises(Superseded):
         await routing.route_writes_here(4)
 
 
-async def test_kube_proxy_rests_some_time_after_the_last_change() -> None:
+async def test_routing_becomes_idle_some_time_after_last_change() -> None:
     routing = _routing()
     routing.observe(_slice(["192.0.2.1"]))
-    assert routing.is_idle(boottime()), "a first sight is no change"
+    assert routing.is_idle(boottime()), "the first observation is not a change"
     assert not routing.busy(boottime())
     routing.observe(_slice(["192.0.2.2"], "192.0.2.1"))
     now = boottime()
     assert not routing.is_idle(now)
     assert not routing.is_idle(now + REST - SECOND)
     assert routing.busy(now)
-    assert not routing.busy(now + SECOND), "a pod that is made anew is announced two seconds before it lets clients in"
+    assert not routing.busy(now + SECOND), "a recreated Pod is announced two seconds before it accepts clients"
     assert routing.is_idle(now + REST)
     routing.observe(_slice(["192.0.2.2"], "192.0.2.1"))
-    assert routing.is_idle(now + REST), "the same again is no change"
+    assert routing.is_idle(now + REST), "an identical slice is not a change"
 
 
-async def test_who_waits_for_kube_proxy_does_not_wait_for_ever() -> None:
+async def test_wait_for_kube_proxy_times_out() -> None:
     routing = _routing()
     async with asyncio.timeout(1):
         await routing.wait_until_idle(timeout=9)

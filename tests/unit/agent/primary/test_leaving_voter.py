@@ -1,4 +1,4 @@
-"""An instance that the spec wants no more and that is still a voter: the only one, perhaps, that is there."""
+"""An instance that was removed from the spec but is still a voter, possibly the only available one."""
 
 from __future__ import annotations
 
@@ -24,19 +24,19 @@ from tests.unit.support.cluster_world import world as cluster
 from tests.unit.support.herd import QUORUM, A, B, C
 
 LEASE = replace(QUORUM, holder=A, voters=(C,), k=1, promoting=Promotion(2, 1, 100))
-"""Three instances, orders-2 is away, and orders-3 was primary: scaled to two it handed over to orders-1."""
+"""After scaling from three instances to two, orders-3 handed over to orders-1. orders-2 is unavailable."""
 
 
-async def nothing(*_: object, **__: object) -> Any:
+async def noop(*_: object, **__: object) -> Any:
     return SimpleNamespace(timeline=2, switch_lsn=100)
 
 
-def world(monkeypatch: pytest.MonkeyPatch, of: str = "1") -> tuple[Any, list[set[str]]]:
-    """The instance, and each set of slots that its PostgreSQL was asked to keep."""
-    made = Cluster(monkeypatch, LEASE, "primary").members[of]
+def world(monkeypatch: pytest.MonkeyPatch, number: str = "1") -> tuple[Any, list[set[str]]]:
+    """Return the instance, and a list that records each set of slots that it keeps."""
+    instance = Cluster(monkeypatch, LEASE, "primary").members[number]
     kept = []
-    assert made.config is not None
-    made.config = replace(made.config, instances=("orders-1", "orders-2"))
+    assert instance.config is not None
+    instance.config = replace(instance.config, instances=("orders-1", "orders-2"))
 
     async def ensure_slots(wanted: Mapping[str, int | None], **_: object) -> None:
         kept.append(set(wanted))
@@ -44,54 +44,54 @@ def world(monkeypatch: pytest.MonkeyPatch, of: str = "1") -> tuple[Any, list[set
     async def no_answer(*_: object, **__: object) -> Any:
         raise Unavailable("no answer")
 
-    made.server = FakeServer(  # type: ignore[assignment]
-        ensure_slots=ensure_slots, promote=nothing, set_standby_names=nothing, end_client_sessions=nothing,
-        summarizer_failed=nothing, write_record=nothing, wake_slot_worker=nothing, drop_leftovers=no_answer,
+    instance.server = FakeServer(  # type: ignore[assignment]
+        ensure_slots=ensure_slots, promote=noop, set_standby_names=noop, end_client_sessions=noop,
+        summarizer_failed=noop, write_record=noop, wake_slot_worker=noop, drop_leftovers=no_answer,
     )  # fmt: skip
-    made.peers = SimpleNamespace(get=no_answer)  # type: ignore[assignment]
-    made.routing = SimpleNamespace(route_writes_here=nothing)  # type: ignore[assignment]
-    return made, kept
+    instance.peers = SimpleNamespace(get=no_answer)  # type: ignore[assignment]
+    instance.routing = SimpleNamespace(route_writes_here=noop)  # type: ignore[assignment]
+    return instance, kept
 
 
-async def test_the_holder_keeps_a_slot_for_a_voter_that_leaves(monkeypatch: pytest.MonkeyPatch) -> None:
-    made, kept = world(monkeypatch)
-    await Leadership(made, 1)._slots()
-    made.leases.state = replace(LEASE, mode="alone", voters=(), k=0, leaving=("orders-3",))
-    await Leadership(made, 1)._slots()
-    made.leases.state = replace(LEASE, mode="alone", voters=(), k=0)
-    await Leadership(made, 1)._slots()
+async def test_primary_keeps_slot_for_leaving_voter(monkeypatch: pytest.MonkeyPatch) -> None:
+    instance, kept = world(monkeypatch)
+    await Leadership(instance, 1)._slots()
+    instance.leases.state = replace(LEASE, mode="alone", voters=(), k=0, leaving=("orders-3",))
+    await Leadership(instance, 1)._slots()
+    instance.leases.state = replace(LEASE, mode="alone", voters=(), k=0)
+    await Leadership(instance, 1)._slots()
     both = {"matriarch_2", "matriarch_3"}
     assert kept == [both, both, {"matriarch_2"}], "until its volume is gone"
 
 
-async def test_a_winner_has_the_slot_of_its_predecessor_before_it_leads(monkeypatch: pytest.MonkeyPatch) -> None:
-    made, kept = world(monkeypatch)
-    monkeypatch.setattr(promotion, "apply_config", nothing)
-    monkeypatch.setattr(promotion, "Leadership", lambda *_: SimpleNamespace(open_gate_promptly=nothing))
-    await Holder(made).promote()
+async def test_promotion_creates_slot_for_previous_primary(monkeypatch: pytest.MonkeyPatch) -> None:
+    instance, kept = world(monkeypatch)
+    monkeypatch.setattr(promotion, "apply_config", noop)
+    monkeypatch.setattr(promotion, "Leadership", lambda *_: SimpleNamespace(open_gate_promptly=noop))
+    await Holder(instance).promote()
     assert kept == [{"matriarch_2", "matriarch_3"}]
 
 
 async def test_a_standby_keeps_wal_for_a_primary_that_leaves(monkeypatch: pytest.MonkeyPatch) -> None:
-    """It may be the one that this primary hands over to."""
-    made, kept = world(monkeypatch)
-    made.leases.state = replace(LEASE, holder=C, voters=(A,), promoting=None)
-    await Follower(made)._keep_slots(C)
+    """The standby may become that primary's switchover target."""
+    instance, kept = world(monkeypatch)
+    instance.leases.state = replace(LEASE, holder=C, voters=(A,), promoting=None)
+    await Follower(instance)._keep_slots(C)
     assert kept == [{"matriarch_2", "matriarch_3"}]
 
 
-async def test_a_copy_for_another_instance_costs_it_no_slot(monkeypatch: pytest.MonkeyPatch) -> None:
-    """It gets no copy itself: as a new incarnation it would not vote any more, and could not be elected."""
-    made, kept = world(monkeypatch)
+async def test_cloning_another_instance_keeps_slot_of_leaving_voter(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The leaving voter cannot be re-cloned: a new incarnation could neither vote nor be elected."""
+    instance, kept = world(monkeypatch)
     api = object.__new__(Api)
-    api._instance = made
+    api._instance = instance
     await api.join(SimpleNamespace(), {"member": ["orders-2", "new"]})  # type: ignore[arg-type]
     assert kept == [{"matriarch_2", "matriarch_3"}]
     with pytest.raises(Refused, match="not an instance of the cluster's spec"):
         await api.join(SimpleNamespace(), {"member": ["orders-3", "new"]})  # type: ignore[arg-type]
 
 
-async def test_its_volume_stays_when_the_primary_went_on_alone_meanwhile(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_volume_is_kept_if_primary_has_switched_to_alone_mode(monkeypatch: pytest.MonkeyPatch) -> None:
     """The Lease is read once more before a volume is deleted."""
     deleted = []
 
@@ -107,7 +107,7 @@ async def test_its_volume_stays_when_the_primary_went_on_alone_meanwhile(monkeyp
     assert facts.desired.instances == names(2)
     view: Any = SimpleNamespace(facts=facts, blueprint=SimpleNamespace(namespace="shop", name="orders"), resource={})
     env: Any = SimpleNamespace(
-        kube=SimpleNamespace(get=nothing, list=none, delete=delete), recorder=SimpleNamespace(record=nothing)
+        kube=SimpleNamespace(get=noop, list=none, delete=delete), recorder=SimpleNamespace(record=noop)
     )
     lease = replace(lease, mode="alone", voters=(), k=0)
     with pytest.raises(Unavailable, match="kept for now"):

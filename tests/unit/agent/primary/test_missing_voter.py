@@ -1,4 +1,4 @@
-"""A new primary whose only voter does not come: with `durability: preferred` it goes on alone in time."""
+"""With `durability: preferred`, a new primary whose only voter is missing continues alone after a timeout."""
 
 from __future__ import annotations
 
@@ -27,74 +27,74 @@ from tests.unit.support.herd import Postgres
 WAIT = 300 * MILLISECOND
 
 
-async def nobody(*_: object, **__: object) -> list[str]:
+async def no_voters(*_: object, **__: object) -> list[str]:
     return []
 
 
-async def stage(monkeypatch: pytest.MonkeyPatch, **config: Any) -> Stage:
+async def promoted_stage(monkeypatch: pytest.MonkeyPatch, **config: Any) -> Stage:
     """Two instances; orders-1 has just been promoted, and orders-2 is its only voter."""
     monkeypatch.setattr(voters, "DEGRADE_AFTER", WAIT)
     monkeypatch.setattr("matriarch.agent.election.voters.DEGRADE_AFTER", WAIT, raising=False)
     made = Stage(replace(QUORUM, voters=(B,)), asynchronous=False, instances=2)
     assert made.instance.config is not None
     made.instance.config = replace(made.instance.config, **config)
-    made.postgres.flushed_by = nobody  # type: ignore[attr-defined]
+    made.postgres.flushed_by = no_voters  # type: ignore[attr-defined]
     await made.begin()
     return made
 
 
 async def mode_after(
-    made: Stage, leadership: Leadership, ended: Member | None = None, seconds: float = 2 * WAIT / 1e9
+    made: Stage, leadership: Leadership, departed: Member | None = None, seconds: float = 2 * WAIT / 1e9
 ) -> str:
-    """What the Lease says after the hurry and one round."""
+    """Return the Lease's mode after `open_gate_promptly` and one reconcile."""
     leadership.voters.consumers = None
-    await leadership.open_gate_promptly(departed_primary=ended, seconds=seconds)
+    await leadership.open_gate_promptly(departed_primary=departed, seconds=seconds)
     await leadership.voters.reconcile([])
     return made.api.state.mode
 
 
-async def test_it_goes_on_alone_as_soon_as_its_patience_ends(monkeypatch: pytest.MonkeyPatch) -> None:
-    made = await stage(monkeypatch, required=False)
+async def test_primary_continues_alone_after_timeout(monkeypatch: pytest.MonkeyPatch) -> None:
+    made = await promoted_stage(monkeypatch, required=False)
     begun = boottime()
     assert await mode_after(made, Leadership(made.instance, 1), seconds=60) == "alone"
     assert WAIT <= boottime() - begun < 100 * WAIT
 
 
-async def test_it_waits_for_no_predecessor_whose_pod_ends(monkeypatch: pytest.MonkeyPatch) -> None:
-    made = await stage(monkeypatch, required=False)
-    for module in ("agent.election", "decide.ha"):  # longer than the hurry lasts
+async def test_primary_does_not_wait_for_terminating_predecessor(monkeypatch: pytest.MonkeyPatch) -> None:
+    made = await promoted_stage(monkeypatch, required=False)
+    for module in ("agent.election", "decide.ha"):  # longer than `open_gate_promptly` waits
         monkeypatch.setattr(f"matriarch.{module}.voters.DEGRADE_AFTER", 100 * WAIT)
     assert await mode_after(made, Leadership(made.instance, 1), B) == "alone"
 
 
-async def test_it_goes_on_with_the_replica_that_is_there(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Both of the others were asked to have each commit; B's Pod ends."""
-    made = await stage(monkeypatch, required=False, number=2, instances=NAMES)
+async def test_primary_continues_with_the_available_replica(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Commits needed both replicas, and B's Pod is terminating."""
+    made = await promoted_stage(monkeypatch, required=False, number=2, instances=NAMES)
     await made.instance.leases.change(lambda s: replace(s, voters=(B, C), k=2))
     leadership = Leadership(made.instance, 1)
     leadership.voters.consumers = None
     await leadership.open_gate_promptly(departed_primary=B, seconds=2 * WAIT / 1e9)
     await leadership.voters.reconcile([])
-    assert made.api.state.k == 2, "C may come yet"
+    assert made.api.state.k == 2, "C may still connect"
     await leadership.voters.reconcile([s for s in made.senders() if s.application_name == str(C)])
     assert (made.api.state.mode, made.api.state.voters, made.api.state.k) == ("quorum", (B, C), 1)
     assert made.postgres.names[-1] == f'ANY 1 ("{C}")'
 
 
-async def test_with_durability_required_it_waits_for_that_one_too(monkeypatch: pytest.MonkeyPatch) -> None:
-    made = await stage(monkeypatch, required=True)
+async def test_required_durability_waits_for_terminating_predecessor(monkeypatch: pytest.MonkeyPatch) -> None:
+    made = await promoted_stage(monkeypatch, required=True)
     assert await mode_after(made, Leadership(made.instance, 1), B) == "quorum"
 
 
-@pytest.mark.parametrize(("told", "ended"), [(5, A), (4, None), (0, None)])
-async def test_the_heir_knows_it_of_the_epoch_that_it_inherits(
-    monkeypatch: pytest.MonkeyPatch, told: int, ended: Member | None
+@pytest.mark.parametrize(("terminating_epoch", "departed"), [(5, A), (4, None), (0, None)])
+async def test_termination_notice_counts_only_for_the_inherited_epoch(
+    monkeypatch: pytest.MonkeyPatch, terminating_epoch: int, departed: Member | None
 ) -> None:
-    """What was said before a reclaim does not count: that Pod is another by now."""
+    """A notice from before a reclaim refers to a Pod that has since been replaced."""
     lease = set_switchover_target(replace(TWO, promoting=None), B, CleanStop(1, 100))
     cluster = Cluster(monkeypatch, lease, "stopped")
-    heir = cluster.members["2"]
-    heir.standby.terminating_epoch = told
+    target = cluster.members["2"]
+    target.standby.terminating_epoch = terminating_epoch
 
     async def done(*_: object, **__: object) -> Any:
         return True
@@ -102,12 +102,12 @@ async def test_the_heir_knows_it_of_the_epoch_that_it_inherits(
     monkeypatch.setattr(demotion, "target_has_replayed", done)
     monkeypatch.setattr(promotion, "persist_promise", done)
     monkeypatch.setattr(Instance, "position", lambda _: position())
-    heir.server = FakeServer(cut_stream=done)  # type: ignore[assignment]
-    holder = Holder(heir)
+    target.server = FakeServer(cut_stream=done)  # type: ignore[assignment]
+    holder = Holder(target)
     await holder.inherit()
-    assert heir.is_holder
+    assert target.is_holder
     assert holder.won is not None
-    assert holder.won.departed_primary == ended
+    assert holder.won.departed_primary == departed
 
 
 async def position() -> WalPosition:
@@ -118,29 +118,33 @@ async def position() -> WalPosition:
     "config",
     [
         pytest.param({"required": True}, id="required: commits wait"),
-        pytest.param({"required": False, "instances": ("orders-1", "orders-3")}, id="one that leaves is given longer"),
+        pytest.param({"required": False, "instances": ("orders-1", "orders-3")}, id="a leaving voter gets more time"),
     ],
 )
-async def test_else_it_waits(monkeypatch: pytest.MonkeyPatch, config: dict[str, Any]) -> None:
-    made = await stage(monkeypatch, **config)
+async def test_primary_keeps_waiting_for_required_or_leaving_voter(
+    monkeypatch: pytest.MonkeyPatch, config: dict[str, Any]
+) -> None:
+    made = await promoted_stage(monkeypatch, **config)
     assert await mode_after(made, Leadership(made.instance, 1)) == "quorum"
 
 
-@pytest.mark.parametrize(("lsn", "leads"), [(100, False), (101, True)])
-async def test_an_heir_leads_only_with_the_last_record(monkeypatch: pytest.MonkeyPatch, lsn: int, leads: bool) -> None:
-    """Its stream may have broken during the stop; what only the others confirmed would be lost."""
+@pytest.mark.parametrize(("lsn", "takes_over"), [(100, False), (101, True)])
+async def test_switchover_target_takes_over_only_with_last_record(
+    monkeypatch: pytest.MonkeyPatch, lsn: int, takes_over: bool
+) -> None:
+    """The target's stream may have broken during the shutdown. Commits confirmed only by others would be lost."""
     lease = set_switchover_target(replace(TWO, promoting=None), B, CleanStop(1, 100))
-    heir = Cluster(monkeypatch, lease, "stopped").members["2"]
-    heir.server = Postgres(lsn)  # type: ignore[assignment]
+    target = Cluster(monkeypatch, lease, "stopped").members["2"]
+    target.server = Postgres(lsn)  # type: ignore[assignment]
 
     async def done(*_: object) -> None: ...
 
     monkeypatch.setattr(promotion, "persist_promise", done)
-    await Holder(heir).inherit()
-    assert heir.is_holder is leads
+    await Holder(target).inherit()
+    assert target.is_holder is takes_over
 
 
-async def test_a_winner_hands_its_door_the_fork_and_its_predecessors_time(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_promotion_passes_fork_and_earliest_gate_time_to_leadership(monkeypatch: pytest.MonkeyPatch) -> None:
     a: Any = Cluster(monkeypatch, replace(QUORUM, promoting=Promotion(2, 1, 100)), "standby").a
     begun: list[Any] = []
 

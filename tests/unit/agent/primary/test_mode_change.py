@@ -1,6 +1,6 @@
-"""The mode changes on a holder that leads: with its writes lost, late or unanswered, and broken off after any step.
+"""Mode changes on a running primary, with lost, late or unanswered writes, and interruptions at each step.
 
-The Lease, the heartbeat's rules and the holder's duties are the real ones; PostgreSQL and the API server are stand-ins.
+The Lease, heartbeat and primary logic are real. PostgreSQL and the API server are fakes.
 """
 
 from __future__ import annotations
@@ -28,14 +28,14 @@ ASYNC = replace(QUORUM, mode="async", k=0)
 
 
 @pytest.fixture(autouse=True)
-def quick(monkeypatch: pytest.MonkeyPatch) -> None:
-    """A second rule that is longer than the first by as much as a test can wait for."""
+def short_fencing_timeouts(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Shorten the timeouts. The async one stays longer, by an amount that a test can wait for."""
     monkeypatch.setattr(deadlines, "T_FENCE", 500 * MILLISECOND)
     monkeypatch.setattr(deadlines, "ASYNC_FENCE", 900 * MILLISECOND)
     monkeypatch.setattr(voters, "T_FENCE", 0)
 
 
-async def test_a_voter_that_may_lack_the_beginning_of_the_timeline_is_asked_for_no_commit(
+async def test_voter_with_possible_gap_at_fork_cannot_acknowledge_commits(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """C has flushed what comes after the fork's segment and cannot replay past the fork (`decide/ha/fork.py`)."""
@@ -47,21 +47,21 @@ async def test_a_voter_that_may_lack_the_beginning_of_the_timeline_is_asked_for_
     stage.leadership.voters.fork = fork
     whole = [replace(s, sent_lsn=flushed, flush_lsn=flushed, replay_lsn=flushed) for s in stage.senders()]
     gap = [whole[0], replace(whole[1], replay_lsn=fork)]
-    for senders, named in ((gap, [B]), (whole, [B, C]), (gap, [B, C])):  # what was had once is not lost again
+    for senders, named in ((gap, [B]), (whole, [B, C]), (gap, [B, C])):  # a gapless voter stays gapless
         monkeypatch.setattr(stage, "senders", lambda senders=senders: senders)
         await stage.tick()
         assert stage.postgres.names[-1] == render_names(1, map(str, named))
 
 
-BEGIN = [pytest.param(ALONE, id="alone"), pytest.param(QUORUM, id="quorum")]
+INITIAL_STATES = [pytest.param(ALONE, id="alone"), pytest.param(QUORUM, id="quorum")]
 
 
-@pytest.mark.parametrize("begin", BEGIN)
-@pytest.mark.parametrize("fate", ["", "lost", "late", "unanswered"])
-async def test_to_async(begin: LeaseState, fate: str) -> None:
-    stage = Stage(begin, asynchronous=True)
+@pytest.mark.parametrize("initial", INITIAL_STATES)
+@pytest.mark.parametrize("fault", ["", "lost", "late", "unanswered"])
+async def test_change_to_async_survives_write_faults(initial: LeaseState, fault: str) -> None:
+    stage = Stage(initial, asynchronous=True)
     await stage.begin()
-    stage.api.fail = ["", fate, fate] if fate else []
+    stage.api.fail = ["", fault, fault] if fault else []
     await stage.until("async")
     await stage.tick()
     assert stage.postgres.names[-1] == ""
@@ -70,18 +70,18 @@ async def test_to_async(begin: LeaseState, fate: str) -> None:
     assert (stage.beats.last.k, stage.beats.last.by_lease) == (0, True)
 
 
-@pytest.mark.parametrize("begin", [pytest.param(ALONE, id="alone"), pytest.param(ASYNC, id="async")])
+@pytest.mark.parametrize("initial", [pytest.param(ALONE, id="alone"), pytest.param(ASYNC, id="async")])
 @pytest.mark.parametrize("step", ["", "set_standby_names", "probe_sync_rep", "barrier"])
-async def test_to_quorum_and_broken_off_after_any_step(begin: LeaseState, step: str) -> None:
-    stage = Stage(begin, asynchronous=False)
+async def test_change_to_quorum_survives_failure_at_any_step(initial: LeaseState, step: str) -> None:
+    stage = Stage(initial, asynchronous=False)
     await stage.begin()
     stage.postgres.fail = step
     for _ in range(8):
         await stage.tick()
         await asyncio.sleep(0.05)
     if step:
-        assert stage.api.state.mode == begin.mode, "nothing is counted before it is sure"
-        assert stage.guardian.armed == (begin.mode == "async"), "alone nobody else can be elected"
+        assert stage.api.state.mode == initial.mode, "the mode changes only after every step succeeded"
+        assert stage.guardian.armed == (initial.mode == "async"), "no election is possible in alone mode"
         stage.postgres.fail = ""
     await stage.until("quorum")
     await stage.tick()
@@ -93,10 +93,10 @@ async def test_to_quorum_and_broken_off_after_any_step(begin: LeaseState, step: 
 
 
 @pytest.mark.parametrize("lands", [True, False])
-async def test_a_holder_cut_off_on_its_way_back_to_quorum_ends_in_time(
+async def test_primary_partitioned_during_change_to_quorum_has_fencing_deadline(
     monkeypatch: pytest.MonkeyPatch, lands: bool
 ) -> None:
-    """It still believes that it is alone, and a replica that sees the Lease may elect itself."""
+    """The primary still assumes alone mode, while a replica that sees the new Lease could be elected."""
     stage = Stage(ALONE, asynchronous=False)
     await stage.begin()
     original = stage.api.replace
@@ -108,7 +108,7 @@ async def test_a_holder_cut_off_on_its_way_back_to_quorum_ends_in_time(
 
     monkeypatch.setattr(stage.api, "replace", cut)
     for _ in range(2):
-        await stage.tick()  # and with it the check of what may land
+        await stage.tick()  # also checks the writes in flight
         assert stage.live()
         assert stage.instance.lease is not None
         assert stage.instance.lease.mode == "alone"
@@ -125,11 +125,11 @@ async def test_a_holder_cut_off_on_its_way_back_to_quorum_ends_in_time(
     await stage.tick()
     assert stage.live() == []
     assert (stage.api.state.mode, stage.postgres.names[-1]) == ("alone", "")
-    assert not stage.guardian.armed, "nobody else can be elected"
+    assert not stage.guardian.armed, "no other instance can be elected"
 
 
-async def test_a_holder_that_learns_late_that_it_is_alone_takes_its_fence_off() -> None:
-    """The answer was lost; from now on no voter's answers move the deadline."""
+async def test_primary_disarms_fence_when_it_learns_of_alone_mode_late() -> None:
+    """The response was lost. In alone mode no voter's replies would extend the deadline."""
     stage = Stage(QUORUM, asynchronous=False, instances=1)
     await stage.begin()
     assert stage.guardian.armed
@@ -145,8 +145,11 @@ async def test_a_holder_that_learns_late_that_it_is_alone_takes_its_fence_off() 
     assert not stage.guardian.armed
 
 
-async def test_a_wish_taken_back_in_the_middle_leaves_no_write_behind() -> None:
-    """The write of async is late; the wish goes; a newer one makes it void before the fence is taken off."""
+async def test_reverted_mode_change_leaves_no_write_in_flight() -> None:
+    """The write of async mode is delayed and the spec is reverted.
+
+    A newer write must invalidate it before the fence is disarmed.
+    """
     stage = Stage(ALONE, asynchronous=True)
     await stage.begin()
     stage.api.fail = ["", "late", "late", "late", "late", "late", "late", "late"]
@@ -164,34 +167,34 @@ async def test_a_wish_taken_back_in_the_middle_leaves_no_write_behind() -> None:
     assert not stage.guardian.armed
 
 
-async def test_with_the_api_away_in_the_middle_the_fence_stays() -> None:
+async def test_fence_stays_armed_if_api_server_fails_during_change() -> None:
     stage = Stage(ALONE, asynchronous=True)
     await stage.begin()
     stage.api.fail = ["", "late"]
     original = stage.api.replace
 
-    async def then_away(obj: dict[str, Any], **more: object) -> dict[str, Any]:
+    async def replace_then_go_down(obj: dict[str, Any], **more: object) -> dict[str, Any]:
         try:
             return await original(obj, **more)
         finally:
             stage.api.down = bool(stage.api.late)
 
-    stage.api.replace = then_away  # type: ignore[method-assign]
+    stage.api.replace = replace_then_go_down  # type: ignore[method-assign]
     await stage.tick()
     assert stage.live()
     await stage.tick()
-    assert stage.guardian.armed, "whoever sees the late write land counts on it"
+    assert stage.guardian.armed, "members that see the late write rely on the fence"
 
 
-async def test_async_to_a_single_instance_takes_the_fence_off_after_the_lease() -> None:
+async def test_change_from_async_to_single_instance_disarms_fence() -> None:
     stage = Stage(ASYNC, asynchronous=False, instances=1)
     await stage.begin()
     await stage.until("alone")
     assert not stage.guardian.armed
 
 
-async def test_a_voter_whose_removal_may_have_landed_keeps_no_fence_away() -> None:
-    """By the new Lease the others may elect without it."""
+async def test_voter_with_pending_removal_does_not_extend_deadline() -> None:
+    """Under the new Lease, the other voters can elect without it."""
     stage = Stage(QUORUM, asynchronous=False)
     await stage.begin()
     stage.leadership.voters.gapless = {B, C}
@@ -215,10 +218,8 @@ async def test_a_voter_whose_removal_may_have_landed_keeps_no_fence_away() -> No
 
 
 @pytest.mark.parametrize("known", [True, False])
-async def test_without_the_api_server_no_change_of_the_voters_is_begun(
-    monkeypatch: pytest.MonkeyPatch, known: bool
-) -> None:
-    """Half of one would last as long as that is away: C, which comes back, would count for nothing."""
+async def test_no_voter_change_starts_during_api_server_outage(monkeypatch: pytest.MonkeyPatch, known: bool) -> None:
+    """A partial change would last for the whole outage, and C would not count even after it returned."""
     stage = Stage(QUORUM, asynchronous=False)
     await stage.begin()
     await stage.tick()
@@ -237,8 +238,8 @@ async def test_without_the_api_server_no_change_of_the_voters_is_begun(
     assert stage.postgres.names[-1] == both
 
 
-async def test_a_rule_that_was_narrowed_is_widened_without_the_api_server() -> None:
-    """No write of this agent's can still land, so the Lease that it knows is the one that counts."""
+async def test_narrowed_standby_names_are_widened_without_api_server() -> None:
+    """None of this agent's writes is in flight, so its cached Lease is authoritative."""
     stage = Stage(QUORUM, asynchronous=False)
     await stage.begin()
     stage.leadership.voters.names = render_names(1, [str(B)])
@@ -248,7 +249,7 @@ async def test_a_rule_that_was_narrowed_is_widened_without_the_api_server() -> N
 
 
 async def test_the_barrier_covers_the_sender_of_a_voter_that_leaves(monkeypatch: pytest.MonkeyPatch) -> None:
-    """It goes on by the old names for a moment, and would release a commit that it alone has."""
+    """That WAL sender briefly keeps the old standby names, and could release a commit that only its voter has."""
     stage = Stage(QUORUM, asynchronous=False)
     passed = []
     await stage.begin()

@@ -43,7 +43,7 @@ def routing_with(*slices: dict[str, Any]) -> tuple[Routing, RecordingKube]:
     return routing, kube
 
 
-async def test_an_existing_slice_is_rewritten_once_and_that_is_no_change_of_route() -> None:
+async def test_old_slice_is_rewritten_once_without_counting_as_route_change() -> None:
     routing, kube = routing_with(old_slice("orders-rw", "orders-1"))
     await routing.route_writes_here(4)
     await routing.route_writes_here(4)

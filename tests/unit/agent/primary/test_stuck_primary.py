@@ -1,4 +1,4 @@
-"""A holder whose PostgreSQL does not come up: it beats, so nobody suspects it, and yet others must get to lead."""
+"""A primary whose PostgreSQL is stuck still sends heartbeats, but must let another instance take over."""
 
 from __future__ import annotations
 
@@ -30,10 +30,10 @@ from tests.unit.support.herd import QUORUM, A, B, Postgres
 
 @pytest.mark.parametrize("lease", [pytest.param(QUORUM, id="three instances"), pytest.param(TWO, id="two instances")])
 @pytest.mark.parametrize("role", ["stopped", "starting", "standby"])
-async def test_a_holder_that_does_not_come_up_leaves_the_lead_to_others(
+async def test_primary_that_does_not_start_allows_an_election(
     monkeypatch: pytest.MonkeyPatch, lease: LeaseState, role: ServerRole
 ) -> None:
-    """pg_control can't be read; the start hangs or takes long; the winner of an election hangs before its promotion."""
+    """Covers an unreadable pg_control, a hung or slow start, and a winner that hangs before its promotion."""
     cluster = Cluster(monkeypatch, lease, role)
     await cluster.live(RESTART / SECOND - 1)
     assert not should_start_election(cluster.members["2"]).yes, "a start may take a while"
@@ -41,7 +41,7 @@ async def test_a_holder_that_does_not_come_up_leaves_the_lead_to_others(
     assert should_start_election(cluster.members["2"]).yes
 
 
-async def test_where_nobody_else_is_elected_it_leads_again(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_primary_resumes_if_no_other_instance_was_elected(monkeypatch: pytest.MonkeyPatch) -> None:
     cluster = Cluster(monkeypatch, QUORUM, "starting")
     await cluster.live(RESTART / SECOND + 3)
     cluster.a.server_role = "primary"  # the recovery ended
@@ -50,8 +50,8 @@ async def test_where_nobody_else_is_elected_it_leads_again(monkeypatch: pytest.M
     assert cluster.a.responsive_voters(SECOND) == 2
 
 
-async def test_a_winner_that_replays_what_it_received_keeps_the_lead(monkeypatch: pytest.MonkeyPatch) -> None:
-    """The others have as much to do, and whoever is elected in its place begins with the same."""
+async def test_winner_keeps_leadership_while_replay_advances(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Any other winner would have as much WAL to replay."""
     cluster = Cluster(monkeypatch, QUORUM, "standby")
     replayed = iter(range(10**6))
 
@@ -63,17 +63,17 @@ async def test_a_winner_that_replays_what_it_received_keeps_the_lead(monkeypatch
     assert not should_start_election(cluster.members["2"]).yes
 
 
-async def test_who_stands_still_for_a_restore_goes_on_at_once_after_it(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_primary_suspended_for_restore_resumes_immediately(monkeypatch: pytest.MonkeyPatch) -> None:
     cluster = Cluster(monkeypatch, suspended(QUORUM, "r1"), "stopped")
     await cluster.live(1.5 * RESTART / SECOND)
     cluster.a.leases.state = QUORUM
     assert not cluster.a.yields_leadership
 
 
-async def test_an_agent_that_restarted_beside_a_server_that_hangs_does_not_beat_for_ever(
+async def test_restarted_agent_stops_heartbeats_if_server_hangs(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """Its heartbeat goes on with what the former agent said, until this one knows better."""
+    """The heartbeat process keeps the previous agent's state until the new agent replaces it."""
     cluster = Cluster(monkeypatch, QUORUM, "primary")
     await cluster.live(1)
     cluster.a.server_role = "starting"
@@ -100,21 +100,21 @@ class Crashed(Postgres):
         return ()
 
 
-async def test_a_primary_that_crashes_while_the_api_server_is_away_starts_again(
+async def test_primary_restarts_after_crash_during_api_server_outage(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """Nobody can be elected, so "fenced" would end all writes until the API server is back."""
+    """No election is possible, so fencing would stop all writes until the API server returns."""
     cluster = Cluster(monkeypatch, QUORUM, "primary")
     a = cluster.a
     done = []
     a.postgres.started_as_primary, a.election.promised, a.server = True, 5, Crashed(100)  # type: ignore[assignment]
 
-    async def end_others(_: float) -> bool:
+    async def kill_others(_: float) -> bool:
         return True
 
     async def disarm() -> None: ...
 
-    a.supervisor = SimpleNamespace(kill_others=end_others, disarm=disarm)  # type: ignore[assignment]
+    a.supervisor = SimpleNamespace(kill_others=kill_others, disarm=disarm)  # type: ignore[assignment]
     await cluster.live(12)
     cluster.api.down = True
     await demotion.handle_postgres_exit(a, 9)
@@ -131,24 +131,24 @@ async def test_a_primary_that_crashes_while_the_api_server_is_away_starts_again(
     assert done == ["start-primary"]
 
 
-@pytest.mark.parametrize(("wanted", "single"), [(A, True), (B, False)])
-async def test_who_is_to_leave_is_no_single_instance(
-    monkeypatch: pytest.MonkeyPatch, wanted: Member, single: bool
+@pytest.mark.parametrize(("desired", "single"), [(A, True), (B, False)])
+async def test_leaving_instance_is_not_treated_as_single(
+    monkeypatch: pytest.MonkeyPatch, desired: Member, single: bool
 ) -> None:
-    """It would start by its own copy of the Lease, while the one that stays may have been elected."""
+    """It would start from its local copy of the Lease, although the remaining instance may have been elected."""
     a = Cluster(monkeypatch, replace(QUORUM, mode="alone", voters=(), k=0), "stopped").a
     a.server = Crashed(100)  # type: ignore[assignment]
-    a.config = ClusterConfig(1, (wanted.instance,), 0, required=True)
+    a.config = ClusterConfig(1, (desired.instance,), 0, required=True)
     assert (await Loop(a)._facts()).single == single
 
 
-@pytest.mark.parametrize("way", ["start", "promotion"])
-async def test_a_holder_that_fell_silent_is_heard_again_once_postgresql_leads_anew(
-    monkeypatch: pytest.MonkeyPatch, way: str
+@pytest.mark.parametrize("transition", ["start", "promotion"])
+async def test_heartbeats_resume_when_postgresql_becomes_primary_again(
+    monkeypatch: pytest.MonkeyPatch, transition: str
 ) -> None:
-    """The fence took the disk too long, and nobody was elected: without answers its door could never open."""
+    """Writing the fence timed out and no election followed. Without heartbeat replies the gate could never open."""
     lease = replace(QUORUM, promoting=Promotion(2, 1, 100))
-    cluster = Cluster(monkeypatch, lease, "stopped" if way == "start" else "standby")
+    cluster = Cluster(monkeypatch, lease, "stopped" if transition == "start" else "standby")
     a = cluster.a
     holder = Holder(cluster.a)
     a.fencing.heartbeats_stopped = True
@@ -170,37 +170,37 @@ async def test_a_holder_that_fell_silent_is_heard_again_once_postgresql_leads_an
     monkeypatch.setattr(promotion, "apply_config", done)
     monkeypatch.setattr(promotion, "Leadership", lambda *_: SimpleNamespace(open_gate_promptly=done))
     monkeypatch.setattr(holder, "lead", done)
-    await (holder.start_primary() if way == "start" else holder.promote())
+    await (holder.start_primary() if transition == "start" else holder.promote())
     assert a.server_role == "primary"
     await cluster.live(1)
     assert a.responsive_voters(SECOND) == 2
 
 
-async def test_on_a_disk_that_hangs_it_falls_silent_before_its_processes_end(monkeypatch: pytest.MonkeyPatch) -> None:
-    """They end when the disk answers again; until a holder is silent nobody else is elected."""
+async def test_heartbeats_stop_before_processes_exit_on_hung_disk(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The processes exit only when the disk responds, and no election starts while heartbeats continue."""
     cluster = Cluster(monkeypatch, QUORUM, "primary")
     a = cluster.a
     disk = threading.Event()
     ended = asyncio.Event()
 
-    async def end_others(_: float) -> bool:
+    async def kill_others(_: float) -> bool:
         await ended.wait()
         return False
 
-    a.supervisor = SimpleNamespace(kill_others=end_others)  # type: ignore[assignment]
+    a.supervisor = SimpleNamespace(kill_others=kill_others)  # type: ignore[assignment]
     a.files = SimpleNamespace(write_fenced=lambda _: disk.wait(30))  # type: ignore[assignment]
     await cluster.live(1)
-    told = asyncio.Event()
-    tell = Instance.sync_heartbeat
+    synced = asyncio.Event()
+    real_sync = Instance.sync_heartbeat
 
-    async def sync_beats(of: Instance) -> int:
-        told.set()
-        return await tell(of)
+    async def sync_beats(instance: Instance) -> int:
+        synced.set()
+        return await real_sync(instance)
 
     monkeypatch.setattr(Instance, "sync_heartbeat", sync_beats)
     fencing = asyncio.create_task(demotion.fence(a, "PostgreSQL does not commit any more"))
     try:
-        await asyncio.wait_for(told.wait(), 10)
+        await asyncio.wait_for(synced.wait(), 10)
         assert a._heartbeat_role() == "none"
         assert not fencing.done()
     finally:
@@ -211,39 +211,39 @@ async def test_on_a_disk_that_hangs_it_falls_silent_before_its_processes_end(mon
     assert a.fencing.fenced_epoch == 0
 
 
-async def test_a_primary_that_ends_beside_a_new_agent_is_a_primary_that_ended(monkeypatch: pytest.MonkeyPatch) -> None:
-    """The agent was restarted, and did not start this PostgreSQL itself: there is an election all the same."""
+async def test_restarted_agent_fences_when_adopted_primary_exits(monkeypatch: pytest.MonkeyPatch) -> None:
+    """An election must follow even though this agent did not start PostgreSQL."""
     cluster = Cluster(monkeypatch, QUORUM, "primary")
     a = cluster.a
     holder = Holder(cluster.a)
-    why = []
+    reasons = []
 
-    async def nothing(*_: object, **__: object) -> Any:
+    async def noop(*_: object, **__: object) -> Any:
         return []
 
     async def fence(_: Instance, reason: str) -> None:
-        why.append(reason)
+        reasons.append(reason)
 
-    a.server = FakeServer(write_record=nothing, history=nothing)  # type: ignore[assignment]
-    monkeypatch.setattr(Instance, "poll_postgres", nothing)
+    a.server = FakeServer(write_record=noop, history=noop)  # type: ignore[assignment]
+    monkeypatch.setattr(Instance, "poll_postgres", noop)
     monkeypatch.setattr(
-        promotion, "Leadership", lambda *_: SimpleNamespace(tick=nothing, voters=SimpleNamespace(adopt=nothing))
+        promotion, "Leadership", lambda *_: SimpleNamespace(tick=noop, voters=SimpleNamespace(adopt=noop))
     )
     monkeypatch.setattr(demotion, "fence", fence)
     await cluster.live(1)
     await holder.lead()
     await demotion.handle_postgres_exit(a, 9)
-    assert why == ["PostgreSQL exited with status 9"]
+    assert reasons == ["PostgreSQL exited with status 9"]
 
 
-async def test_while_processes_are_left_nobody_hears_that_it_is_fenced(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Others would elect and open at once, beside sessions that still read."""
+async def test_fencing_is_not_announced_while_processes_remain(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A new primary would accept clients immediately, while old sessions could still read."""
     a = Cluster(monkeypatch, QUORUM, "primary").a
 
-    async def end_others(_: float) -> bool:
+    async def kill_others(_: float) -> bool:
         return False
 
-    a.supervisor = SimpleNamespace(kill_others=end_others)  # type: ignore[assignment]
+    a.supervisor = SimpleNamespace(kill_others=kill_others)  # type: ignore[assignment]
     a.files = SimpleNamespace(write_fenced=lambda _: None)  # type: ignore[assignment]
     with pytest.raises(MatriarchError, match="PostgreSQL cannot be killed"):
         await demotion.fence(a, "it hangs")

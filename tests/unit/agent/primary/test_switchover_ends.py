@@ -1,4 +1,4 @@
-"""However a switchover ends, the next one may begin: while one is said to run, every other is refused."""
+"""Every switchover reaches a final state, because one that is reported as running blocks all others."""
 
 from __future__ import annotations
 
@@ -22,14 +22,14 @@ from tests.unit.support.herd import QUORUM, B
 
 
 @pytest.fixture(autouse=True)
-def heir_keeps_up(monkeypatch: pytest.MonkeyPatch) -> None:
+def target_keeps_up(monkeypatch: pytest.MonkeyPatch) -> None:
     async def at_once(*_: object) -> None: ...
 
     monkeypatch.setattr(demotion, "await_replay", at_once)
 
 
 @pytest.mark.parametrize(
-    ("what", "raised"),
+    ("error", "raised"),
     [
         (KeyError("a bug"), KeyError),
         (Refused("no", reason="No"), Refused),
@@ -37,11 +37,11 @@ def heir_keeps_up(monkeypatch: pytest.MonkeyPatch) -> None:
         (ValueError("the Lease"), Unavailable),
     ],
 )
-async def test_it_is_called_off_whatever_went_wrong(
-    monkeypatch: pytest.MonkeyPatch, what: Exception, raised: type[Exception]
+async def test_any_error_aborts_the_switchover(
+    monkeypatch: pytest.MonkeyPatch, error: Exception, raised: type[Exception]
 ) -> None:
     async def checkpoint(**_: object) -> None:
-        raise what
+        raise error
 
     async def resume(_: object) -> None: ...
 
@@ -56,21 +56,21 @@ async def test_it_is_called_off_whatever_went_wrong(
     with pytest.raises(raised):
         await demotion.switchover(instance, B)
     assert instance.primary.switchover["state"] == "aborted"
-    assert str(what) in instance.primary.switchover["message"]
+    assert str(error) in instance.primary.switchover["message"]
 
 
 @pytest.mark.parametrize("pod_ends", [True, False])
-async def test_a_checkpoint_that_takes_long_ends_it_only_where_there_is_time(
+async def test_slow_checkpoint_aborts_switchover_unless_pod_is_terminating(
     monkeypatch: pytest.MonkeyPatch, pod_ends: bool
 ) -> None:
-    went_on: list[bool] = []
+    continued: list[bool] = []
 
     async def checkpoint(*, timeout: float) -> None:
         assert (timeout + demotion.STOP_WAIT < GRACE - 40) is pod_ends
         raise Unavailable("no answer")
 
-    async def rest(**_: object) -> None:
-        went_on.append(True)
+    async def wait_until_idle(**_: object) -> None:
+        continued.append(True)
         raise Unavailable("that is enough for a test")
 
     async def resume(_: object) -> None: ...
@@ -82,15 +82,15 @@ async def test_a_checkpoint_that_takes_long_ends_it_only_where_there_is_time(
         server=FakeServer(checkpoint=checkpoint),
         server_role="primary",
         wake_loop=lambda: None,
-        routing=SimpleNamespace(wait_until_idle=rest),
+        routing=SimpleNamespace(wait_until_idle=wait_until_idle),
     )
     with pytest.raises(Unavailable):
         await demotion.switchover(instance, B, pod_ends=pod_ends)
-    assert bool(went_on) is pod_ends
+    assert bool(continued) is pod_ends
 
 
-async def test_nothing_is_stopped_when_the_api_server_went_away_meanwhile(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Nobody could take over, and this instance could not go on: it is fenced by then."""
+async def test_postgresql_is_not_stopped_if_api_server_becomes_unavailable(monkeypatch: pytest.MonkeyPatch) -> None:
+    """No replica could take over, and this instance could not resume because it would be fenced."""
 
     async def done(*_: object, **__: object) -> None: ...
 
@@ -129,7 +129,7 @@ async def test_nothing_is_stopped_when_the_api_server_went_away_meanwhile(monkey
     assert instance.primary.switchover["state"] == "aborted"
 
 
-async def test_poolers_are_not_paused_by_one_that_leads_no_more(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_deposed_primary_does_not_pause_poolers(monkeypatch: pytest.MonkeyPatch) -> None:
     """They would wait for the successor to leave."""
 
     async def done(*_: object, **__: object) -> None: ...
@@ -159,7 +159,7 @@ async def test_poolers_are_not_paused_by_one_that_leads_no_more(monkeypatch: pyt
         await demotion.switchover(instance, B, pod_ends=True)
 
 
-async def test_nor_is_that_of_a_replica_cluster_left_running(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_error_aborts_switchover_of_replica_cluster(monkeypatch: pytest.MonkeyPatch) -> None:
     async def change(*_: object) -> None:
         raise KeyError("a bug")
 
@@ -172,10 +172,10 @@ async def test_nor_is_that_of_a_replica_cluster_left_running(monkeypatch: pytest
 
 @pytest.mark.parametrize("named", [True, False])
 @pytest.mark.parametrize("needed", [True, False], ids=["of two", "of three"])
-async def test_postgresql_exits_by_itself_once_the_heir_is_named_and_no_deadline_counts(
+async def test_fence_is_disarmed_before_waiting_for_postgresql_to_exit(
     monkeypatch: pytest.MonkeyPatch, *, named: bool, needed: bool
 ) -> None:
-    """Its last things may take longer than the deadline leaves, and PID 1 would kill the agent with it."""
+    """The end of the shutdown may outlast the fencing deadline, at which PID 1 would also kill the agent."""
     order: list[str] = []
 
     def step(name: str, result: object = None) -> Any:
@@ -187,18 +187,18 @@ async def test_postgresql_exits_by_itself_once_the_heir_is_named_and_no_deadline
         return done
 
     async def change(*_: object, **__: object) -> None:
-        order.append("heir")
+        order.append("target")
         if not named:
             raise Unavailable("no answer")
 
     async def ended(timeout: float) -> bool:
         order.append("exit")
-        assert (timeout < 1) is needed, "the heir's door waits for this instance only where it is the only voter"
+        assert (timeout < 1) is needed, "the target's gate waits for this instance only if it is the sole voter"
         instance.server_role = "stopped"
         return True
 
     @contextlib.contextmanager
-    def wanted_stop() -> Iterator[None]:
+    def intentional_stop() -> Iterator[None]:
         yield
         order.append("free")
 
@@ -229,7 +229,7 @@ async def test_postgresql_exits_by_itself_once_the_heir_is_named_and_no_deadline
         leases=SimpleNamespace(read=step(""), change=change),
         control=asyncio.Lock(),
         is_holder=True,
-        intentional_stop=wanted_stop,
+        intentional_stop=intentional_stop,
         election=ElectionState(quiet_since=0),
         terminating=False,
     )
@@ -238,4 +238,4 @@ async def test_postgresql_exits_by_itself_once_the_heir_is_named_and_no_deadline
     else:
         with pytest.raises(Unavailable):
             await demotion.switchover(instance, B)
-    assert order == ["stop", "fence", "heir", "disarm", "exit", "killed", "free"]
+    assert order == ["stop", "fence", "target", "disarm", "exit", "killed", "free"]

@@ -1,4 +1,4 @@
-"""Clients are sent ahead of a switchover only to an heir that keeps them, and never for long."""
+"""Clients are routed to a switchover target early only if it can hold their connections, and only briefly."""
 
 from __future__ import annotations
 
@@ -21,10 +21,10 @@ B = Member("orders-2", "2" * 12)
 LEASE = LeaseState(epoch=5, holder=A, bootstrap="orders-1", mode="quorum", voters=(B,), k=1, opened=True)
 
 
-class _Side:
-    """What of an instance is used here; `says` is the heir's answer."""
+class _FakeMember:
+    """A minimal instance. `reply` is the switchover target's response."""
 
-    def __init__(self, says: dict[str, Any] | Exception, *, waits: bool = True, role: str = "standby") -> None:
+    def __init__(self, reply: dict[str, Any] | Exception, *, waits: bool = True, role: str = "standby") -> None:
         self.lease = LEASE
         self.is_holder = role == "primary"
         self.server_role = role
@@ -37,7 +37,7 @@ class _Side:
         self.server = FakeServer(gate_holds_clients=lambda: waits)
         self.written: list[dict[str, Any]] = []
         self.peers = self.routing = self
-        self._source_status = says
+        self._source_status = reply
 
     async def post(self, instance: str, path: str, body: dict[str, Any], *, timeout: float) -> dict[str, Any]:
         assert (instance, path, body) == (B.instance, "/v1/expect", {"epoch": 5, "ends": False})
@@ -54,7 +54,7 @@ class _Side:
 
 
 @pytest.mark.parametrize(
-    ("says", "sent"),
+    ("reply", "sent"),
     [
         ({"waits": True}, True),
         ({"waits": False}, False),
@@ -62,40 +62,40 @@ class _Side:
         (Unavailable("no answer"), False),
     ],
 )
-async def test_the_service_moves_only_to_who_keeps_clients(says: Any, sent: bool) -> None:
-    holder = _Side(says, role="primary")
-    await switchover_routing.route_to_target(holder, B)  # type: ignore[arg-type]
-    assert [s["rw"][0]["addresses"] for s in holder.written] == ([["192.0.2.2"]] if sent else [])
+async def test_service_moves_only_to_target_that_holds_clients(reply: Any, sent: bool) -> None:
+    primary = _FakeMember(reply, role="primary")
+    await switchover_routing.route_to_target(primary, B)  # type: ignore[arg-type]
+    assert [s["rw"][0]["addresses"] for s in primary.written] == ([["192.0.2.2"]] if sent else [])
 
 
-async def test_an_heir_closes_its_door_first_and_opens_it_by_itself(
+async def test_target_holds_clients_then_reopens_gate_after_timeout(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    heir = _Side({})
+    target = _FakeMember({})
     applied: list[str] = []
 
     async def apply(instance: Any, names: str, *, gate: str) -> None:
         applied.append(gate)
 
     monkeypatch.setattr(switchover_routing, "apply_config", apply)
-    assert await switchover_routing.expect_clients(heir, 5) == {"waits": True}  # type: ignore[arg-type]
+    assert await switchover_routing.expect_clients(target, 5) == {"waits": True}  # type: ignore[arg-type]
     assert applied == ["waits"]
-    assert switchover_routing.standby_gate_state(heir) == "waits"  # type: ignore[arg-type]
+    assert switchover_routing.standby_gate_state(target) == "waits"  # type: ignore[arg-type]
     monkeypatch.setattr(switchover_routing, "boottime", lambda: boottime() + switchover_routing.EXPECTED)
-    assert switchover_routing.standby_gate_state(heir) == "refuses"  # type: ignore[arg-type]  # who waits came for the primary
+    assert switchover_routing.standby_gate_state(target) == "refuses"  # type: ignore[arg-type]  # held clients want the primary
     monkeypatch.setattr(
         switchover_routing, "boottime", lambda: boottime() + switchover_routing.EXPECTED + CLOSE_AFTER_MOVE
     )
-    assert switchover_routing.standby_gate_state(heir) == "open"  # type: ignore[arg-type]
+    assert switchover_routing.standby_gate_state(target) == "open"  # type: ignore[arg-type]
 
 
-async def test_where_clients_do_not_wait_the_door_stays_open() -> None:
-    heir = _Side({}, waits=False)
-    assert await switchover_routing.expect_clients(heir, 5) == {"waits": False}  # type: ignore[arg-type]
-    assert switchover_routing.standby_gate_state(heir) == "open"  # type: ignore[arg-type]
+async def test_gate_stays_open_if_it_cannot_hold_clients() -> None:
+    target = _FakeMember({}, waits=False)
+    assert await switchover_routing.expect_clients(target, 5) == {"waits": False}  # type: ignore[arg-type]
+    assert switchover_routing.standby_gate_state(target) == "open"  # type: ignore[arg-type]
 
 
 @pytest.mark.parametrize(("epoch", "role"), [(4, "standby"), (6, "standby"), (5, "primary"), (5, "stopped")])
-async def test_who_is_no_standby_of_that_epoch_refuses(epoch: int, role: str) -> None:
+async def test_only_standby_of_same_epoch_agrees_to_expect_clients(epoch: int, role: str) -> None:
     with pytest.raises(Refused):
-        await switchover_routing.expect_clients(_Side({}, role=role), epoch)  # type: ignore[arg-type]
+        await switchover_routing.expect_clients(_FakeMember({}, role=role), epoch)  # type: ignore[arg-type]

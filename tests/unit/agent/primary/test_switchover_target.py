@@ -1,4 +1,4 @@
-"""To whom a primary hands over when its Pod ends."""
+"""How a primary steps down, and which target it chooses, when its Pod terminates."""
 
 from __future__ import annotations
 
@@ -33,21 +33,21 @@ def sender(member: Member, to_replay: int) -> WalSender:
 
 
 @pytest.mark.parametrize(
-    ("priorities", "to_replay", "refused", "heir"),
+    ("priorities", "to_replay", "refused", "target"),
     [
-        pytest.param({}, {}, (), B, id="all alike: the lower number"),
-        pytest.param({"orders-3": 200}, {}, (), C, id="the one that is wanted more"),
-        pytest.param({"orders-2": 50}, {}, (), C, id="not the one that is wanted less"),
-        pytest.param({}, {B: REPLAYED_ALIKE + 1}, (), C, id="who replays late would keep clients waiting"),
-        pytest.param({"orders-3": 200}, {C: REPLAYED_ALIKE + 1}, (), B, id="also one that is wanted more"),
-        pytest.param({"orders-3": 200}, {C: REPLAYED_ALIKE}, (), C, id="a little is replayed in a moment"),
-        pytest.param({"orders-3": 200}, {}, (C,), B, id="the next one where the best can't"),
+        pytest.param({}, {}, (), B, id="tie: lowest number"),
+        pytest.param({"orders-3": 200}, {}, (), C, id="higher priority wins"),
+        pytest.param({"orders-2": 50}, {}, (), C, id="lower priority loses"),
+        pytest.param({}, {B: REPLAYED_ALIKE + 1}, (), C, id="replay lag would keep clients waiting"),
+        pytest.param({"orders-3": 200}, {C: REPLAYED_ALIKE + 1}, (), B, id="replay lag outweighs priority"),
+        pytest.param({"orders-3": 200}, {C: REPLAYED_ALIKE}, (), C, id="small lag is ignored"),
+        pytest.param({"orders-3": 200}, {}, (C,), B, id="next best if the best is refused"),
         pytest.param({"orders-3": 200}, None, (), C, id="by priority where PostgreSQL does not answer"),
     ],
 )
-async def test_a_pod_that_ends_hands_over_to_the_best(
+async def test_terminating_primary_chooses_best_target(
     monkeypatch: pytest.MonkeyPatch, priorities: dict[str, int], to_replay: dict[Member, int] | None,
-    refused: tuple[Member, ...], heir: Member,
+    refused: tuple[Member, ...], target: Member,
 ) -> None:  # fmt: skip
     chosen: list[Member] = []
 
@@ -56,7 +56,7 @@ async def test_a_pod_that_ends_hands_over_to_the_best(
             raise Unavailable("no answer")
         return [sender(m, to_replay.get(m, 0)) for m in (B, C)]
 
-    async def check_heir(_: object, to: str) -> Member:
+    async def check_target(_: object, to: str) -> Member:
         found = next(v for v in QUORUM.voters if v.instance == to)
         if found in refused:
             raise Refused("it does not stream", reason="NotStreaming")
@@ -69,7 +69,7 @@ async def test_a_pod_that_ends_hands_over_to_the_best(
     async def short_grace(_: object) -> bool:
         return False
 
-    monkeypatch.setattr(demotion, "check_switchover_target", check_heir)
+    monkeypatch.setattr(demotion, "check_switchover_target", check_target)
     monkeypatch.setattr(demotion, "switchover", switchover)
     monkeypatch.setattr(shutdown, "_short_grace", short_grace)
     instance: Any = FakeInstance(
@@ -81,30 +81,31 @@ async def test_a_pod_that_ends_hands_over_to_the_best(
         primary=PrimaryState(switchover={}),
     )
     await shutdown.step_down(instance)
-    assert chosen == [heir]
+    assert chosen == [target]
 
 
 @pytest.mark.parametrize("stopped", [True, False])
 @pytest.mark.parametrize("streams", ["streaming", "catchup", None, "no answer"])
 @pytest.mark.parametrize("short", [True, False])
-async def test_an_async_primary_says_nothing_before_its_replicas_have_all(
+async def test_async_primary_announces_fencing_only_when_replicas_have_all_wal(
     monkeypatch: pytest.MonkeyPatch, *, short: bool, streams: str | None, stopped: bool
 ) -> None:
-    """Its word lets them elect at once. Where it could not end in order they wait for its Lease, and it may be back.
-    Where nobody streams it ends in order at once, and nobody has the rest.
+    """The announcement lets replicas elect immediately.
 
-    The canary would say it, too: PostgreSQL commits nothing while it ends.
+    After a failed shutdown they wait for the Lease to expire, and the primary may return first. If no replica streams,
+    the shutdown succeeds at once but no replica has the remaining WAL. The canary must not fence either, although
+    PostgreSQL commits nothing while it shuts down.
     """
-    said: list[str] = []
+    fence_reasons: list[str] = []
     watched: list[bool] = []
 
-    async def fence(_: object, why: str) -> None:
-        said.append(why)
+    async def fence(_: object, reason: str) -> None:
+        fence_reasons.append(reason)
 
     async def short_grace(_: object) -> bool:
         return short
 
-    async def heirs(*_: object) -> list[Member]:
+    async def candidates(*_: object) -> list[Member]:
         return []
 
     async def stop(_: str, *, timeout: float) -> bool:
@@ -117,7 +118,7 @@ async def test_an_async_primary_says_nothing_before_its_replicas_have_all(
         return [replace(sender(B, 0), state=streams)] if streams is not None else []
 
     monkeypatch.setattr(demotion, "fence", fence)
-    monkeypatch.setattr(demotion, "switchover_candidates", heirs)
+    monkeypatch.setattr(demotion, "switchover_candidates", candidates)
     monkeypatch.setattr(shutdown, "_short_grace", short_grace)
     instance: Any = FakeInstance(
         lease=replace(QUORUM, mode="async", k=0),
@@ -130,23 +131,23 @@ async def test_an_async_primary_says_nothing_before_its_replicas_have_all(
         primary=PrimaryState(switchover={}),
     )
     await shutdown.step_down(instance)
-    watched.append(Canary(instance)._is_watched(boottime() + 60 * SECOND))  # while clients are seen off
-    assert len(said) == int(short and stopped and streams == "streaming")
+    watched.append(Canary(instance)._is_watched(boottime() + 60 * SECOND))  # while clients disconnect
+    assert len(fence_reasons) == int(short and stopped and streams == "streaming")
     assert watched == [False, False]
 
 
 @pytest.mark.parametrize("mode", ["quorum", "async"])
-async def test_a_hand_over_that_fails_still_ends_postgresql_in_order(
+async def test_postgresql_stops_cleanly_after_failed_switchover(
     monkeypatch: pytest.MonkeyPatch, mode: Literal["quorum", "async"]
 ) -> None:
-    """PID 1 would kill it: in mode async with writes that no replica has, in mode quorum with a recovery to follow."""
+    """Otherwise PID 1 would kill it, leaving unreplicated writes in async mode or crash recovery in quorum mode."""
     done: list[str] = []
 
     async def switchover(*_: object, **__: object) -> None:
         done.append("switchover")
         raise Unavailable("the API server does not answer")
 
-    async def check_heir(_: object, to: str) -> Member:
+    async def check_target(_: object, to: str) -> Member:
         return next(v for v in QUORUM.voters if v.instance == to)
 
     async def fence(*_: object) -> None:
@@ -163,7 +164,7 @@ async def test_a_hand_over_that_fails_still_ends_postgresql_in_order(
         return [sender(m, 0) for m in (B, C)]
 
     monkeypatch.setattr(demotion, "switchover", switchover)
-    monkeypatch.setattr(demotion, "check_switchover_target", check_heir)
+    monkeypatch.setattr(demotion, "check_switchover_target", check_target)
     monkeypatch.setattr(demotion, "fence", fence)
     monkeypatch.setattr(shutdown, "_short_grace", short_grace)
     instance: Any = FakeInstance(
@@ -181,8 +182,8 @@ async def test_a_hand_over_that_fails_still_ends_postgresql_in_order(
     assert done == ["switchover", "stop", *(["fence"] if mode == "quorum" else [])]
 
 
-def ending(done: list[str], **state: object) -> Any:
-    """An instance whose PostgreSQL stops when it is told to."""
+def terminating_instance(done: list[str], **state: object) -> Any:
+    """Return an instance whose PostgreSQL stops on request."""
 
     async def stop(*_: object, **__: object) -> bool:
         done.append("stop")
@@ -195,28 +196,28 @@ def ending(done: list[str], **state: object) -> Any:
         done.append("disarm")
 
     server = FakeServer(stop=stop, replication=replication)
-    usual = {"lease": QUORUM, "is_holder": True, "config": None}
-    return FakeInstance(**{**usual, **state}, server=server, disarm=disarm)
+    defaults = {"lease": QUORUM, "is_holder": True, "config": None}
+    return FakeInstance(**{**defaults, **state}, server=server, disarm=disarm)
 
 
-async def test_a_switchover_that_runs_is_not_begun_a_second_time(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_running_switchover_is_not_started_again(monkeypatch: pytest.MonkeyPatch) -> None:
     done: list[str] = []
-    instance = ending(done, server_role="primary", primary=PrimaryState(switchover={"state": "running"}))
+    instance = terminating_instance(done, server_role="primary", primary=PrimaryState(switchover={"state": "running"}))
 
     async def short_grace(_: object) -> bool:
         return False
 
-    async def heirs(*_: object) -> list[Member]:
-        raise AssertionError("another heir is looked for")
+    async def candidates(*_: object) -> list[Member]:
+        raise AssertionError("searched for another target")
 
-    def over() -> None:
+    def finish_switchover() -> None:
         instance.server_role = "stopped"
         instance.is_holder = False
         instance.primary.switchover["state"] = "done"
 
     monkeypatch.setattr(shutdown, "_short_grace", short_grace)
-    monkeypatch.setattr(demotion, "switchover_candidates", heirs)
-    asyncio.get_running_loop().call_later(0.05, over)
+    monkeypatch.setattr(demotion, "switchover_candidates", candidates)
+    asyncio.get_running_loop().call_later(0.05, finish_switchover)
     await shutdown.step_down(instance)
     assert instance.primary.switchover["state"] == "done"
 
@@ -230,9 +231,9 @@ async def test_a_switchover_that_runs_is_not_begun_a_second_time(monkeypatch: py
         pytest.param({"server_role": "starting", "lease": replace(QUORUM, mode="async", k=0)}, False, id="async"),
     ],
 )
-async def test_a_holder_that_has_nothing_to_hand_over_falls_silent(state: dict[str, object], *, silent: bool) -> None:
+async def test_lease_holder_without_running_primary_stops_heartbeats(state: dict[str, object], *, silent: bool) -> None:
     """Voters that hear its beats would not elect until its Pod is gone."""
     done: list[str] = []
-    instance = ending(done, **state)
+    instance = terminating_instance(done, **state)
     await shutdown.step_down(instance)
     assert (instance.fencing.heartbeats_stopped, done) == (silent, ["stop", "disarm"] if silent else ["stop"])

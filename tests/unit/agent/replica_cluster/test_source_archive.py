@@ -1,4 +1,4 @@
-"""A replica cluster whose source is a WAL archive: what its Pods get, what they are told, and what is refused."""
+"""A replica cluster whose source is a WAL archive: Pod volumes, agent configuration, status and promotion."""
 
 from __future__ import annotations
 
@@ -45,7 +45,7 @@ from tests.unit.decide.replica_cluster.sample_status import NOW, facts
 from tests.unit.support.agent_fakes import FakeInstance, FakeServer
 
 ENVIRONMENT = Environment("dr", "n", "dr-1", "10.0.0.1", "pod", "node", "claim")
-ALONE = {"enabled": True, "source": {"archive": SOURCE_ARCHIVE}}
+ARCHIVE_ONLY = {"enabled": True, "source": {"archive": SOURCE_ARCHIVE}}
 BOTH = {"enabled": True, "source": {**REPLICA["source"], "archive": SOURCE_ARCHIVE}}
 
 
@@ -56,7 +56,7 @@ def blueprint(name: str = "dr", namespace: str = "away", **change: Any) -> Bluep
     return Blueprint(read, fill(name, read.spec), "image")
 
 
-def told(b: Blueprint) -> ClusterConfig:
+def agent_config(b: Blueprint) -> ClusterConfig:
     return ClusterConfig.parse(json.loads(config(b, "dr-1")["data"][KEY]))
 
 
@@ -68,9 +68,9 @@ def volumes(b: Blueprint) -> dict[str, Any]:
     return found
 
 
-def test_an_archive_alone() -> None:
-    b = blueprint(replica=ALONE)
-    replica = told(b).replica
+def test_source_with_only_an_archive() -> None:
+    b = blueprint(replica=ARCHIVE_ONLY)
+    replica = agent_config(b).replica
     assert replica is not None
     assert replica.archive == ArchiveSettings(
         bucket="backups", prefix="prod/orders-7412345678901234567", region="us-east-1", endpoint=None, path_style=None,
@@ -85,16 +85,16 @@ def test_an_archive_alone() -> None:
     assert desired_cluster(b).source == "the archive prod/orders-7412345678901234567"
 
 
-def test_both() -> None:
+def test_source_with_host_and_archive() -> None:
     b = blueprint(replica=BOTH)
-    replica = told(b).replica
+    replica = agent_config(b).replica
     assert replica is not None
     assert "orders-rw.prod.svc" in receiver_conninfo(replica.upstream(ENVIRONMENT))
     assert {"source", "source-store", "source-key"} <= set(volumes(b))
     assert desired_cluster(b).source == "orders-rw.prod.svc"
 
 
-def test_a_host_alone_is_as_it_was() -> None:
+def test_source_with_only_a_host_has_no_archive_settings() -> None:
     found = volumes(blueprint(replica=REPLICA))
     assert "source" in found
     assert not {"source-store", "source-key"} & set(found)
@@ -102,8 +102,8 @@ def test_a_host_alone_is_as_it_was() -> None:
 
 
 def test_a_promotion_replaces_no_pod() -> None:
-    after = {**ALONE, "enabled": False, "promotion": "forced"}
-    assert pod_hash(blueprint(replica=ALONE), "dr-1") == pod_hash(blueprint(replica=after), "dr-1")
+    after = {**ARCHIVE_ONLY, "enabled": False, "promotion": "forced"}
+    assert pod_hash(blueprint(replica=ARCHIVE_ONLY), "dr-1") == pod_hash(blueprint(replica=after), "dr-1")
 
 
 @pytest.mark.parametrize(
@@ -116,13 +116,13 @@ def test_a_promotion_replaces_no_pod() -> None:
         ("dr", "prod", {"s3": S3}, False),
     ],
 )
-def test_it_never_writes_where_its_source_does(name: str, namespace: str, store: Any, *, refused: bool) -> None:
+def test_backup_store_must_not_overlap_source_archive(name: str, namespace: str, store: Any, *, refused: bool) -> None:
     """A copy has its source's system identifier, which is a part of the folder's name."""
-    b = blueprint(name, namespace, replica=ALONE, backup={"stores": [{"name": "main", **store}]})
+    b = blueprint(name, namespace, replica=ARCHIVE_ONLY, backup={"stores": [{"name": "main", **store}]})
     assert [s.partition(":")[0] for s in source_conflicts(b)] == ["spec.backup.stores"] * refused
 
 
-def test_what_a_standby_is_started_with() -> None:
+def test_restore_command_round_trips_through_stream_settings() -> None:
     plain = StreamSettings("", "host=a", "s")
     assert "restore_command" not in render_stream(plain)
     archive = replace(plain, restore_command="fetch '%f' %p || exit 1")
@@ -134,8 +134,8 @@ def test_what_a_standby_is_started_with() -> None:
 
 
 @pytest.mark.parametrize("place", ["dr-1", "dr-2"])
-def test_a_copy_is_given_up_once_another_instance_has_the_place(place: str) -> None:
-    """It can be copied from there, with the WAL that it would need."""
+def test_clone_is_abandoned_when_another_instance_becomes_designated_primary(place: str) -> None:
+    """The instance can then clone from the designated primary, which has the WAL that it needs."""
     lease = replace(FOLLOWS, holder=Member(place, "new"))
     instance: Any = FakeInstance(env=ENVIRONMENT, lease=lease, report=StatusReport(reason=""))
     follower = SourceFollower(instance)
@@ -147,30 +147,30 @@ def test_a_copy_is_given_up_once_another_instance_has_the_place(place: str) -> N
 AT = datetime(2026, 3, 1, 14, 5, 59, tzinfo=UTC)
 
 
-def test_it_says_how_far_it_is_and_why_no_stream_comes() -> None:
+def test_condition_reports_replay_position_and_streaming_problem() -> None:
     replays = Site(replays=True, last_commit=AT)
     assert decide(facts(site=replays), NOW).verdict.standing == Readiness.READY
-    (_, said) = replica_cluster_status.conditions(facts(site=replays))
-    assert (said.type, said.status, said.reason) == ("FollowsSource", "True", "ReplayingArchive")
+    (_, condition) = replica_cluster_status.conditions(facts(site=replays))
+    assert (condition.type, condition.status, condition.reason) == ("FollowsSource", "True", "ReplayingArchive")
     assert (
-        said.message
+        condition.message
         == "dr-1 replays the WAL archive of the source, up to a transaction committed at 2026-03-01 14:05 UTC."
     )
     later = replace(replays, last_commit=AT + timedelta(milliseconds=500), problem="orders-rw does not answer")
-    (_, said) = replica_cluster_status.conditions(facts(site=later))
-    assert said.message.endswith("14:05 UTC, because streaming is unavailable: orders-rw does not answer.")
+    (_, condition) = replica_cluster_status.conditions(facts(site=later))
+    assert condition.message.endswith("14:05 UTC, because streaming is unavailable: orders-rw does not answer.")
     gap = Site(problem="the archive lacks 000000010000000000000005")
-    (_, said) = replica_cluster_status.conditions(facts(site=gap))
-    assert (said.status, said.message) == ("False", "the archive lacks 000000010000000000000005.")
+    (_, condition) = replica_cluster_status.conditions(facts(site=gap))
+    assert (condition.status, condition.message) == ("False", "the archive lacks 000000010000000000000005.")
 
 
-def test_what_an_agent_says_of_it() -> None:
+def test_archive_replay_is_parsed_from_agent_status() -> None:
     site = agent({"site": {"replays": True, "last_commit": AT.isoformat()}}).site
     assert site == Site(replays=True, last_commit=AT)
     assert agent({"site": {"streaming": True, "last_commit": ""}}).site == Site(streaming=True)
 
 
-def test_by_force_it_is_promoted_with_all_that_the_archive_has() -> None:
+def test_forced_promotion_replays_whole_archive_first() -> None:
     f = promotion.PromotionFacts(
         FOLLOWS, PromotionRequest(enabled=False, forced=True), HERE, 620, archive_blocker="the rest comes first"
     )
@@ -188,9 +188,9 @@ def server(position: WalPosition) -> ServerStatus:
 
 
 def reader(report: FollowerReport) -> SourceArchive:
-    """Whose reader says this, 30 s after a forced promotion was asked for."""
+    """Return a source archive with the given report, 30 s after a forced promotion was requested."""
     instance: Any = FakeInstance(
-        config=told(blueprint(replica=BOTH)), lease=FOLLOWS, postgres=PostgresState(system_identifier="7")
+        config=agent_config(blueprint(replica=BOTH)), lease=FOLLOWS, postgres=PostgresState(system_identifier="7")
     )
     archive = SourceArchive(instance)
     archive._report = report
@@ -202,14 +202,14 @@ def reader(report: FollowerReport) -> SourceArchive:
 @pytest.mark.parametrize(
     ("report", "waits_for"),
     [
-        pytest.param(FollowerReport(timeline=2, line=((2, 1, 100),)), "replayed first", id="it gives"),
+        pytest.param(FollowerReport(timeline=2, line=((2, 1, 100),)), "replayed first", id="still delivering WAL"),
         pytest.param(FollowerReport(timeline=2, line=((2, 1, 100),), ended=5.0), "", id="at its end"),
-        pytest.param(FollowerReport(timeline=1, looked=5.0), "", id="older than what is here"),
+        pytest.param(FollowerReport(timeline=1, looked=5.0), "", id="older than the local timeline"),
         pytest.param(FollowerReport(timeline=1, looked=40.0), "replayed first", id="older when it was last read"),
         pytest.param(
             FollowerReport(timeline=3, line=((2, 1, 100), (3, 2, 600)), ended=5.0),
             "re-cloned",
-            id="left before the end",
+            id="forked before the local position",
         ),
         pytest.param(
             FollowerReport(failing=1e6, error="The key is wrong.", refused=True),
@@ -218,13 +218,13 @@ def reader(report: FollowerReport) -> SourceArchive:
         ),
     ],
 )
-def test_what_a_forced_promotion_waits_for(report: FollowerReport, waits_for: str) -> None:
-    said = reader(report).promotion_blocker(server(HERE), wanted=True)
-    assert waits_for in said
-    assert bool(said) is bool(waits_for)
+def test_forced_promotion_blockers(report: FollowerReport, waits_for: str) -> None:
+    blocker = reader(report).promotion_blocker(server(HERE), wanted=True)
+    assert waits_for in blocker
+    assert bool(blocker) is bool(waits_for)
 
 
-async def test_the_time_of_a_copy_is_no_outage_of_the_archive() -> None:
+async def test_clone_time_does_not_count_as_archive_outage() -> None:
     archive = reader(FollowerReport(timeline=2))
     archive._promotion_requested_at -= 3600
     fill = AsyncMock(side_effect=Unavailable("the store does not answer"))
@@ -235,11 +235,11 @@ async def test_the_time_of_a_copy_is_no_outage_of_the_archive() -> None:
 
 
 @pytest.mark.parametrize("forced", [False, True])
-async def test_a_copy_that_the_source_left_is_made_anew_where_no_host_will_come(
+async def test_diverged_replica_is_recloned_only_for_forced_promotion(
     monkeypatch: pytest.MonkeyPatch, *, forced: bool
 ) -> None:
-    wish = {"enabled": False, "promotion": "forced"} if forced else {}
-    follower, clone = follows(monkeypatch, replica={**BOTH, **wish})
+    overrides = {"enabled": False, "promotion": "forced"} if forced else {}
+    follower, clone = make_follower(monkeypatch, replica={**BOTH, **overrides})
     follower._source_status = source.SourceStatus("7", 3, (Switch(2, 1, 100), Switch(3, 2, 600)))
     follower._by_archive = True
     await follower._decide(FOLLOWS)
@@ -247,8 +247,8 @@ async def test_a_copy_that_the_source_left_is_made_anew_where_no_host_will_come(
     assert ("the rewind starts when orders-rw.prod.svc responds" in follower._error) is not forced
 
 
-async def test_a_key_is_asked_for_before_a_new_copy(monkeypatch: pytest.MonkeyPatch) -> None:
-    follower, _ = follows(monkeypatch, replica=BOTH)
+async def test_wrong_key_is_reported_before_suggesting_reclone(monkeypatch: pytest.MonkeyPatch) -> None:
+    follower, _ = make_follower(monkeypatch, replica=BOTH)
     follower._instance.standby.following = follower.key
     follower._source_status, follower._streamed_at = (
         source.SourceStatus("7", 2, (Switch(2, 1, 100),)),
@@ -263,10 +263,10 @@ async def test_a_key_is_asked_for_before_a_new_copy(monkeypatch: pytest.MonkeyPa
     assert "responds but sends no WAL" in follower._error
 
 
-def follows(monkeypatch: pytest.MonkeyPatch, **change: Any) -> tuple[SourceFollower, AsyncMock]:
-    """A designated primary at HERE, and what copies it."""
+def make_follower(monkeypatch: pytest.MonkeyPatch, **change: Any) -> tuple[SourceFollower, AsyncMock]:
+    """Return a designated primary at HERE, and its mocked `clone`."""
     instance: Any = FakeInstance(
-        config=told(blueprint(**change)),
+        config=agent_config(blueprint(**change)),
         lease=FOLLOWS,
         postgres=PostgresState(system_identifier="7"),
         position=AsyncMock(return_value=HERE),
@@ -279,7 +279,7 @@ def follows(monkeypatch: pytest.MonkeyPatch, **change: Any) -> tuple[SourceFollo
     return follower, clone
 
 
-async def test_what_was_read_ahead_is_removed_after_a_promotion(tmp_path: Path) -> None:
+async def test_prefetched_wal_is_removed_after_promotion(tmp_path: Path) -> None:
     spool = tmp_path / "source-spool"
     spool.mkdir()
     (spool / "000000010000000000000005").touch()
@@ -299,7 +299,7 @@ async def test_what_was_read_ahead_is_removed_after_a_promotion(tmp_path: Path) 
     assert not spool.exists()
 
 
-def test_an_archive_of_another_database_is_told_by_its_folder() -> None:
+def test_folder_name_identifies_archive_of_another_system() -> None:
     assert source.other_system("a/prod/orders-7412345678901234567", "7412345678901234567") == ""
     assert source.other_system("a/by-hand", "7412345678901234567") == ""
     assert "belongs to database system 7412345678901234568" in source.other_system(

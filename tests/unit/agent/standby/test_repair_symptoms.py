@@ -1,4 +1,4 @@
-"""What the doctor takes for a sign, look by look."""
+"""Which faults replica repair diagnoses from a series of polls."""
 
 from __future__ import annotations
 
@@ -25,19 +25,19 @@ MIB = 1 << 20
 
 
 class Standby:
-    """`replayed` and `received` in MiB; without a WAL receiver unless it `streams`."""
+    """A fake standby. Positions are in MiB, and it has a WAL receiver only if `streams` is set."""
 
     def __init__(self, monkeypatch: pytest.MonkeyPatch, *, delay: int = 0, streams: bool = False) -> None:
         self.now = 1000 * SECOND
         monkeypatch.setattr(module, "boottime", lambda: self.now)
 
         async def replay() -> ReplayStatus:
-            return ReplayStatus(paused=self.paused, max_delay_ms=30_000, replaying=self.works, at_end=self.at_end)
+            return ReplayStatus(paused=self.paused, max_delay_ms=30_000, replaying=self.replaying, at_end=self.at_end)
 
         async def lacking() -> tuple[str, ...]:
             return self.lacks
 
-        self.works = self.paused = self.at_end = False
+        self.replaying = self.paused = self.at_end = False
         self.lacks: tuple[str, ...] = ()
         self.receiver = SimpleNamespace(status="streaming") if streams else None
         instance: Any = FakeInstance(
@@ -55,8 +55,8 @@ class Standby:
         self.repair = ReplicaRepair(instance, again=replay, stop=replay, clone=replay)
         self.repair._source = PrimaryReport("there", oldest_lsn=900 * MIB, flushed_lsn=1000 * MIB, others=1)
 
-    async def looks(self, seconds: int, replayed: int, received: int | None, *, pace: int) -> str | None:
-        """What is found after so many looks, one a second."""
+    async def diagnose_after(self, seconds: int, replayed: int, received: int | None, *, pace: int) -> str | None:
+        """Poll once a second for `seconds`, and return the diagnosed fault."""
         for _ in range(seconds):
             self.now += SECOND
             replayed += pace
@@ -70,54 +70,60 @@ class Standby:
         return found.fault if found is not None else None
 
 
-async def test_a_standby_that_still_replays_what_is_here_is_not_ill(monkeypatch: pytest.MonkeyPatch) -> None:
-    """PostgreSQL starts to receive after that. What the primary has thrown away by then lies in its own folder."""
+async def test_standby_replaying_local_wal_is_healthy(monkeypatch: pytest.MonkeyPatch) -> None:
+    """PostgreSQL starts streaming only afterwards. WAL that the primary has removed may still be present locally."""
     standby = Standby(monkeypatch)
-    assert await standby.looks(300, 100, None, pace=2) is None
-    assert await standby.looks(60, 700, None, pace=0) == "WalMissing", "it stands still, and needs what is gone"
+    assert await standby.diagnose_after(300, 100, None, pace=2) is None
+    assert await standby.diagnose_after(60, 700, None, pace=0) == "WalMissing", (
+        "replay has stopped and needs removed WAL"
+    )
 
 
 @pytest.mark.parametrize("received", [None, 800])
-async def test_nor_is_one_that_stays_behind_on_purpose(monkeypatch: pytest.MonkeyPatch, received: int | None) -> None:
-    assert await Standby(monkeypatch, delay=3600).looks(300, 100, received, pace=0) is None
+async def test_delayed_standby_is_healthy(monkeypatch: pytest.MonkeyPatch, received: int | None) -> None:
+    assert await Standby(monkeypatch, delay=3600).diagnose_after(300, 100, received, pace=0) is None
 
 
-async def test_its_delay_does_not_excuse_a_record_of_which_the_rest_never_comes(
+async def test_delay_does_not_hide_missing_end_of_record(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     standby = Standby(monkeypatch, delay=3600)
     standby.at_end = True
-    assert await standby.looks(300, 799, 800, pace=0) == "WalMissing"
+    assert await standby.diagnose_after(300, 799, 800, pace=0) == "WalMissing"
 
 
-@pytest.mark.parametrize(("received", "ailment"), [(None, "NoStream"), (980, "ReplayStuck")])
-async def test_one_record_may_take_as_long_as_it_likes(
-    monkeypatch: pytest.MonkeyPatch, received: int | None, ailment: str
+@pytest.mark.parametrize(("received", "fault"), [(None, "NoStream"), (980, "ReplayStuck")])
+async def test_replay_of_one_record_has_no_time_limit(
+    monkeypatch: pytest.MonkeyPatch, received: int | None, fault: str
 ) -> None:
-    """A database that is copied is one record, and takes every replica equally long. After a restart the copy would
-    begin anew, and WAL is received only when all that is here is replayed."""
+    """Copying a database is one record, and takes equally long on every replica.
+
+    A restart would repeat the copy, and streaming begins only after all local WAL is replayed.
+    """
     standby = Standby(monkeypatch, streams=received is not None)
-    await standby.looks(1, 950, received, pace=0)
-    standby.works = True
-    assert await standby.looks(900, 950, received, pace=0) is None
-    standby.works = False
-    assert await standby.looks(301, 950, received, pace=0) == ailment
+    await standby.diagnose_after(1, 950, received, pace=0)
+    standby.replaying = True
+    assert await standby.diagnose_after(900, 950, received, pace=0) is None
+    standby.replaying = False
+    assert await standby.diagnose_after(301, 950, received, pace=0) == fault
 
 
-async def test_a_delayed_replica_that_somebody_paused_stays_so(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Perhaps it has the last copy of what a mistake destroyed, and the mistake comes next."""
-    late = Standby(monkeypatch, delay=3600, streams=True)
+async def test_manually_paused_delayed_replica_stays_paused(monkeypatch: pytest.MonkeyPatch) -> None:
+    """It may hold the last copy of data destroyed by a mistake that it is about to replay."""
+    delayed = Standby(monkeypatch, delay=3600, streams=True)
     other = Standby(monkeypatch, streams=True)
-    late.paused = other.paused = True
-    assert await other.looks(62, 100, 800, pace=0) == "ReplayPaused"
-    assert await late.looks(9000, 100, 800, pace=0) is None
-    late.receiver = None  # while replay is paused PostgreSQL starts no other
-    for received, ailment in ((950, "NoStream"), (800, "WalMissing")):
-        assert await late.looks(30, received, received, pace=0) == ailment
-        found = diagnose(late.repair._observation)
+    delayed.paused = other.paused = True
+    assert await other.diagnose_after(62, 100, 800, pace=0) == "ReplayPaused"
+    assert await delayed.diagnose_after(9000, 100, 800, pace=0) is None
+    delayed.receiver = None  # PostgreSQL starts no new receiver while replay is paused
+    for received, fault in ((950, "NoStream"), (800, "WalMissing")):
+        assert await delayed.diagnose_after(30, received, received, pace=0) == fault
+        found = diagnose(delayed.repair._observation)
         assert found is not None
-        assert choose_repair(found, RepairHistory(), late.repair._observation, 1e9).repair == "wait", (
+        assert choose_repair(found, RepairHistory(), delayed.repair._observation, 1e9).repair == "wait", (
             "a restart would resume"
         )
-    late.lacks = ("max_connections",)
-    assert await late.looks(62, 100, 950, pace=0) == "ReplayPaused", "PostgreSQL itself paused it, until a restart"
+    delayed.lacks = ("max_connections",)
+    assert await delayed.diagnose_after(62, 100, 950, pace=0) == "ReplayPaused", (
+        "PostgreSQL itself paused it, until a restart"
+    )

@@ -1,4 +1,4 @@
-"""A primary that is full of clients after a failover turns no rewind into a full copy."""
+"""A primary that has run out of connections after a failover does not turn a rewind into a full clone."""
 
 from __future__ import annotations
 
@@ -49,20 +49,22 @@ def follower(monkeypatch: pytest.MonkeyPatch) -> Follower:
     return Follower(instance)
 
 
-async def test_a_source_that_takes_no_connection_fails_no_rewind(follower: Follower) -> None:
+async def test_refused_connections_fail_rewind_only_after_limit(follower: Follower) -> None:
     rewinds = follower.repair.rewinds
     for _ in range(REFUSALS):
         assert await follower._rewind(HOLDER, "10.0.0.1"), "the standby starts again at once, and can vote"
         assert not rewinds.failed
         assert rewinds.pause(1000 * SECOND) == PAUSE / SECOND
     assert rewinds.pause(1000 * SECOND + PAUSE) == 0
-    for _ in range(2):  # it never will
+    for _ in range(2):  # the refusals persist
         assert not rewinds.failed
         await follower._rewind(HOLDER, "10.0.0.1")
     assert rewinds.failed
 
 
-async def test_the_next_waits_with_the_server_up(follower: Follower, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_server_keeps_running_between_rewind_attempts(
+    follower: Follower, monkeypatch: pytest.MonkeyPatch
+) -> None:
     instance: Any = follower._instance
     instance.epoch_heard = instance.election.promised = 0
     instance.position = AsyncMock()
@@ -75,10 +77,10 @@ async def test_the_next_waits_with_the_server_up(follower: Follower, monkeypatch
     assert instance.report.reason == "past the fork; too many clients already"
 
 
-async def test_a_delayed_replica_that_somebody_paused_is_not_rewound(
+async def test_manually_paused_delayed_replica_is_not_rewound(
     follower: Follower, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """After a failover: what it is kept for would be gone."""
+    """A rewind after a failover would destroy the data that the pause preserves."""
     instance: Any = follower._instance
     instance.__dict__.update(
         delay=3600, addresses={"orders-1": "10.0.0.1"}, config=None,
@@ -98,7 +100,7 @@ async def test_a_delayed_replica_that_somebody_paused_is_not_rewound(
 
 
 @pytest.mark.parametrize(("unusable", "tries"), [(False, 2), (True, 1)])
-async def test_what_fails_here_does(follower: Follower, unusable: bool, tries: int) -> None:
+async def test_local_errors_fail_the_rewind(follower: Follower, unusable: bool, tries: int) -> None:
     follower._instance.server.cloning.rewind = AsyncMock(  # type: ignore[method-assign]
         return_value=RewindResult(done=False, unusable=unusable)
     )
@@ -109,7 +111,7 @@ async def test_what_fails_here_does(follower: Follower, unusable: bool, tries: i
 
 
 @pytest.mark.parametrize(("promised", "attached"), [(5, 1), (6, 0)])
-async def test_a_promise_made_meanwhile_keeps_it_from_the_old_holder(
+async def test_concurrent_promise_prevents_attaching_to_old_primary(
     follower: Follower, monkeypatch: pytest.MonkeyPatch, promised: int, attached: int
 ) -> None:
     instance: Any = follower._instance
@@ -117,7 +119,7 @@ async def test_a_promise_made_meanwhile_keeps_it_from_the_old_holder(
     instance.__dict__.update(lease=lease, election=ElectionState(promised=5), addresses={"orders-1": "10.0.0.1"})
     instance.server.following.attach = AsyncMock()
     monkeypatch.setattr(follow, "log_transition", lambda *_: None)
-    async with instance.control:  # as an election has it
+    async with instance.control:  # an election holds this lock
         attaching = asyncio.create_task(follower._attach(lease, HOLDER, "10.0.0.1", ready=True))
         await asyncio.sleep(0)
         instance.election.promised = promised
@@ -137,20 +139,20 @@ async def test_the_server_runs_until_its_source_has_made_its_first_checkpoint(fo
     assert follower.repair.rewinds.pause(1000 * SECOND) == SOON / SECOND
 
 
-async def test_nor_does_it_stop_for_a_source_that_is_gone(follower: Follower) -> None:
+async def test_server_is_not_stopped_for_unreachable_source(follower: Follower) -> None:
     server: Any = follower._instance.server
     server.rewind_blocker.side_effect = Unavailable("orders-1 takes no connection")
     for _ in range(REFUSALS):
         assert await follower._rewind(HOLDER, "10.0.0.1")
     assert server.stop.await_count == server.rewind.await_count == 0
     assert not follower.repair.rewinds.failed
-    for _ in range(2):  # it never will
+    for _ in range(2):  # the source stays unreachable
         await follower._rewind(HOLDER, "10.0.0.1")
     assert follower.repair.rewinds.failed
 
 
 @pytest.mark.parametrize(("holder", "promised"), [("orders-1", 6), ("orders-3", 5)])
-async def test_an_election_meanwhile_ends_it(follower: Follower, holder: str, promised: int) -> None:
+async def test_concurrent_election_cancels_rewind(follower: Follower, holder: str, promised: int) -> None:
     instance: Any = follower._instance
     instance.lease = SimpleNamespace(holder=Member(holder, "a"), epoch=5, mode="quorum")
     instance.election.promised = promised
@@ -159,7 +161,7 @@ async def test_an_election_meanwhile_ends_it(follower: Follower, holder: str, pr
     assert instance.busy == ""
 
 
-async def test_a_promise_from_before_it_followed_another_cluster_holds_up_nothing(follower: Follower) -> None:
+async def test_old_promise_does_not_block_rewind_in_replica_cluster(follower: Follower) -> None:
     instance: Any = follower._instance
     instance.lease = SimpleNamespace(holder=HOLDER, epoch=5, mode="follow")
     instance.election.promised = 6
@@ -167,8 +169,8 @@ async def test_a_promise_from_before_it_followed_another_cluster_holds_up_nothin
     assert instance.server.cloning.rewind.await_count == 1
 
 
-async def test_a_designated_primary_copies_a_source_that_never_lets_it_rewind() -> None:
-    """The source is of somebody else's site, and sends WAL all the same."""
+async def test_designated_primary_reclones_if_source_keeps_refusing_rewind() -> None:
+    """The source belongs to another site, which allows streaming but not the rewind's connection."""
     server = FakeServer(rewind_blocker=AsyncMock(side_effect=Unavailable("no connection")), rewind=AsyncMock())
     follower = SourceFollower.__new__(SourceFollower)
     parts: Any = {

@@ -1,4 +1,4 @@
-"""With a tablespace no replica is copied again, and that is said before its vote or its data goes."""
+"""A tablespace prevents a re-clone, which is refused before the replica loses its vote or its data."""
 
 from __future__ import annotations
 
@@ -39,28 +39,28 @@ def _instance(member: Member, **server: Any) -> Any:
     )
 
 
-@pytest.mark.parametrize("has", [False, True])
-async def test_the_primary_is_asked_first(monkeypatch: pytest.MonkeyPatch, has: bool) -> None:
-    nothing = AsyncMock(return_value=[])
-    holder = _instance(
-        A, member_slots=nothing, replication=nothing, oldest_wal_lsn=AsyncMock(return_value=0),
-        has_tablespaces=AsyncMock(return_value=has),
+@pytest.mark.parametrize("has_tablespaces", [False, True])
+async def test_tablespace_on_primary_prevents_reclone(monkeypatch: pytest.MonkeyPatch, has_tablespaces: bool) -> None:
+    empty = AsyncMock(return_value=[])
+    primary = _instance(
+        A, member_slots=empty, replication=empty, oldest_wal_lsn=AsyncMock(return_value=0),
+        has_tablespaces=AsyncMock(return_value=has_tablespaces),
     )  # fmt: skip
-    here = _instance(B, kind=AsyncMock(return_value="standby"), assert_no_tablespaces=AsyncMock())
-    here.peers = SimpleNamespace(post=AsyncMock(return_value=await upstream.report_upstream(holder, B.instance)))
-    follower = Follower(here)
-    follower.repair._source = await upstream.request_upstream_report(here, A)
+    replica = _instance(B, kind=AsyncMock(return_value="standby"), assert_no_tablespaces=AsyncMock())
+    replica.peers = SimpleNamespace(post=AsyncMock(return_value=await upstream.report_upstream(primary, B.instance)))
+    follower = Follower(replica)
+    follower.repair._source = await upstream.request_upstream_report(replica, A)
     monkeypatch.setattr(follow, "_reachable", AsyncMock(side_effect=Unavailable("so far")))
-    with pytest.raises(Unavailable, match="orders-1 has a tablespace" if has else "so far"):
+    with pytest.raises(Unavailable, match="orders-1 has a tablespace" if has_tablespaces else "so far"):
         await follower.clone(LEASE, A)
-    here.server.datadir.kind.return_value = "none"  # a new volume
+    replica.server.datadir.kind.return_value = "none"  # a new volume
     with pytest.raises(Unavailable, match="so far"):
         await follower.clone(LEASE, A)
 
 
-async def test_and_what_is_here() -> None:
-    here = _instance(
+async def test_local_tablespace_prevents_reclone() -> None:
+    replica = _instance(
         B, kind=AsyncMock(return_value="standby"), assert_no_tablespaces=AsyncMock(side_effect=Unavailable("has one"))
     )
     with pytest.raises(Unavailable, match="has one"):
-        await Follower(here).clone(LEASE, A)
+        await Follower(replica).clone(LEASE, A)

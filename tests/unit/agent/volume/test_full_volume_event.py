@@ -1,4 +1,4 @@
-"""Writes never stop for want of room without an Event that says so."""
+"""An Event is recorded whenever a full volume stops writes."""
 
 from __future__ import annotations
 
@@ -16,8 +16,8 @@ from tests.unit.support.agent_fakes import FakeInstance, FakeServer
 MB = 1 << 20
 
 
-@pytest.mark.parametrize("left", [20, 11], ids=["by and by", "so fast that the ballast goes at the same look"])
-async def test_it_is_told_once(left: int) -> None:
+@pytest.mark.parametrize("left", [20, 11], ids=["gradually", "ballast released in the same poll"])
+async def test_event_is_recorded_once(left: int) -> None:
     disk = SimpleNamespace(free=150, ballast=32)
 
     def release() -> None:

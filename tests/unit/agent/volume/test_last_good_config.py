@@ -1,4 +1,4 @@
-"""Settings with which PostgreSQL does not start: no data goes for them, and a correction counts at once."""
+"""Settings that prevent PostgreSQL from starting never cause a re-clone, and a correction applies immediately."""
 
 from __future__ import annotations
 
@@ -34,14 +34,14 @@ def main(**parameters: str) -> str:
 @pytest.mark.parametrize(
     ("before", "now", "names"),
     [
-        pytest.param({}, {"huge_pages": "on"}, ("huge_pages",), id="one that PostgreSQL may not start with"),
-        pytest.param({"shared_buffers": "9GB"}, {}, ("shared_buffers",), id="or may not do without"),
+        pytest.param({}, {"huge_pages": "on"}, ("huge_pages",), id="startup parameter added"),
+        pytest.param({"shared_buffers": "9GB"}, {}, ("shared_buffers",), id="startup parameter removed"),
         pytest.param({"work_mem": "1MB"}, {"work_mem": "2MB"}, (), id="in force since it was reloaded"),
-        pytest.param({"huge_pages": "on"}, {"huge_pages": "on"}, (), id="the same: it is something else"),
-        pytest.param(None, {"huge_pages": "on"}, (), id="it never ran here, as far as anybody knows"),
+        pytest.param({"huge_pages": "on"}, {"huge_pages": "on"}, (), id="unchanged"),
+        pytest.param(None, {"huge_pages": "on"}, (), id="no recorded start"),
     ],
 )
-async def test_what_a_failed_start_is_put_down_to(
+async def test_failed_start_is_attributed_to_changed_startup_parameters(
     tmp_path: Path, before: dict[str, str] | None, now: dict[str, str], names: tuple[str, ...]
 ) -> None:
     files = MemberFiles(tmp_path / "member")
@@ -56,7 +56,7 @@ async def test_what_a_failed_start_is_put_down_to(
 
 
 class Standby:
-    """orders-2, whose PostgreSQL ends at each start, and once ran with the settings `before`."""
+    """A fake orders-2 whose PostgreSQL exits at each start, and last ran with the settings `before`."""
 
     def __init__(self, monkeypatch: pytest.MonkeyPatch, folder: Path, before: str) -> None:
         self.now = 1000 * SECOND
@@ -90,7 +90,7 @@ class Standby:
         monkeypatch.setattr(self.repair._events, "warn", AsyncMock())
 
     async def starts(self, seconds: int) -> int:
-        """How often it is started within that time, unless it is copied."""
+        """Count the start attempts within `seconds`, stopping at a re-clone."""
         tried = 0
         until = self.now + seconds * SECOND
         while self.now < until and not self.clone.called:
@@ -103,7 +103,7 @@ class Standby:
         return tried
 
 
-async def test_a_replica_that_new_settings_keep_down_keeps_its_data(
+async def test_replica_that_fails_on_new_settings_keeps_its_data(
     monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
     standby = Standby(monkeypatch, tmp_path, main())
@@ -117,16 +117,16 @@ async def test_a_replica_that_new_settings_keep_down_keeps_its_data(
     assert await standby.repair.examine(None) is None, "they were corrected: it starts at once"
 
 
-async def test_one_that_ran_with_them_has_another_reason(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+async def test_replica_that_fails_on_known_good_settings_is_recloned(
+    monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
     standby = Standby(monkeypatch, tmp_path, main(huge_pages="on"))
     await standby.starts(600)
     assert standby.clone.called
 
 
-async def test_its_data_stays_however_long_nobody_corrects_them(
-    monkeypatch: pytest.MonkeyPatch, tmp_path: Path
-) -> None:
-    """Damaged WAL would end each start as well, and then a person asks for the copy: a whole replica lost is worse."""
+async def test_data_is_kept_however_long_settings_stay_wrong(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+    """Damaged WAL looks the same and then needs a manual re-clone, which is better than losing an intact replica."""
     standby = Standby(monkeypatch, tmp_path, main())
     await standby.starts(12 * 3600)
     assert not standby.clone.called

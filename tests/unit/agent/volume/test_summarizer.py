@@ -1,4 +1,4 @@
-"""A WAL summarizer that fails again and again is switched off, comes back, and is left alone for longer each time."""
+"""A WAL summarizer that keeps failing is disabled, and re-enabled after an increasing backoff."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ class World:
         self.asked += 1
         return self.fails
 
-    async def look(self, after: int = 30 * SECOND) -> bool:
+    async def poll(self, after: int = 30 * SECOND) -> bool:
         self.now += after
         await self.summarizer.poll()
         on: bool = self.instance.settings.summarizer_enabled
@@ -43,8 +43,8 @@ class World:
 
     async def until_off(self) -> None:
         self.fails = True
-        assert await self.look()
-        assert not await self.look()
+        assert await self.poll()
+        assert not await self.poll()
         self.fails = False  # its process is gone
 
 
@@ -53,55 +53,55 @@ def world(monkeypatch: pytest.MonkeyPatch) -> World:
     return World(monkeypatch)
 
 
-async def test_one_error_is_no_reason(world: World) -> None:
+async def test_single_failure_does_not_disable_summarizer(world: World) -> None:
     world.fails = True
-    assert await world.look()
+    assert await world.poll()
     world.fails = False
-    assert await world.look()
+    assert await world.poll()
     world.fails = True
-    assert await world.look()
+    assert await world.poll()
 
 
-async def test_two_looks_in_a_row_switch_it_off_and_it_comes_back(world: World) -> None:
+async def test_two_consecutive_failures_disable_summarizer_temporarily(world: World) -> None:
     await world.until_off()
     world.instance.report.warnings.clear()  # as when PostgreSQL ends
-    assert not await world.look(FIRST_REST - 60 * SECOND)
+    assert not await world.poll(FIRST_REST - 60 * SECOND)
     assert "is temporarily disabled" in world.instance.report.warnings["summaries"]
-    assert await world.look(60 * SECOND)
+    assert await world.poll(60 * SECOND)
     assert world.instance.report.warnings == {}
 
 
-async def test_each_rest_is_longer_until_it_stays_well(world: World) -> None:
-    rest = FIRST_REST
+async def test_backoff_doubles_and_resets_after_healthy_period(world: World) -> None:
+    backoff = FIRST_REST
     for _ in range(8):
         await world.until_off()
-        assert not await world.look(rest - 1)
-        assert await world.look(1)
-        rest = min(2 * rest, LONGEST_REST)
-    await world.look(CALM)
+        assert not await world.poll(backoff - 1)
+        assert await world.poll(1)
+        backoff = min(2 * backoff, LONGEST_REST)
+    await world.poll(CALM)
     await world.until_off()
-    assert await world.look(FIRST_REST)
+    assert await world.poll(FIRST_REST)
 
 
 @pytest.mark.parametrize("change", [{"server_role": "stopped"}, {"busy": "cloning"}])
-async def test_where_no_server_is_to_be_asked_nobody_asks(world: World, change: dict[str, str]) -> None:
+async def test_stopped_or_busy_server_is_not_polled(world: World, change: dict[str, str]) -> None:
     vars(world.instance).update(change)
-    await world.look()
+    await world.poll()
     assert world.asked == 0
 
 
 class Stop:
     """A planned stop of a primary whose summarizer failed."""
 
-    def __init__(self, monkeypatch: pytest.MonkeyPatch, *, door: str = "open") -> None:
+    def __init__(self, monkeypatch: pytest.MonkeyPatch, *, gate: str = "open") -> None:
         self.failed: bool | Exception = True
         self.gone: Exception | None = None
-        self.doors: list[str] = []
+        self.calls: list[str] = []
         self.stopping = ExitStack()
         self.instance: Any = FakeInstance(
             server=FakeServer(summarizer_failed=self._failed, wait_for_summarizer_exit=self._gone),
             settings=SettingsState(summarizer_enabled=True),
-            gate=GateState(state=door),
+            gate=GateState(state=gate),
         )
         monkeypatch.setattr(summarizer, "apply_config", self._apply)
 
@@ -111,57 +111,57 @@ class Stop:
         return self.failed
 
     async def _gone(self) -> None:
-        self.doors.append("gone")
+        self.calls.append("gone")
         if self.gone is not None:
             raise self.gone
 
     async def _apply(self, instance: Any, names: str, *, gate: str) -> None:
         assert not instance.settings.summarizer_enabled
-        self.doors.append(gate)
+        self.calls.append(gate)
 
-    async def quiet(self) -> None:
+    async def disable_summarizer(self) -> None:
         await summarizer.disable_for_shutdown(self.instance, "", self.stopping)
 
 
-async def test_it_is_off_until_the_stop_is_over(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_summarizer_is_disabled_until_stop_completes(monkeypatch: pytest.MonkeyPatch) -> None:
     stop = Stop(monkeypatch)
-    await stop.quiet()
-    assert (stop.doors, stop.instance.settings.summarizer_enabled) == (["open", "gone"], False)
+    await stop.disable_summarizer()
+    assert (stop.calls, stop.instance.settings.summarizer_enabled) == (["open", "gone"], False)
     stop.stopping.close()
     assert stop.instance.settings.summarizer_enabled
 
 
-async def test_a_door_that_is_closed_stays_so(monkeypatch: pytest.MonkeyPatch) -> None:
-    stop = Stop(monkeypatch, door="closed")
-    await stop.quiet()
-    assert stop.doors == ["waits", "gone"]
+async def test_closed_gate_stays_closed(monkeypatch: pytest.MonkeyPatch) -> None:
+    stop = Stop(monkeypatch, gate="closed")
+    await stop.disable_summarizer()
+    assert stop.calls == ["waits", "gone"]
 
 
-async def test_one_that_rests_already_is_only_waited_for(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_already_disabled_summarizer_is_only_awaited(monkeypatch: pytest.MonkeyPatch) -> None:
     stop = Stop(monkeypatch)
     stop.instance.settings.summarizer_enabled = False
-    await stop.quiet()
+    await stop.disable_summarizer()
     stop.stopping.close()
-    assert (stop.doors, stop.instance.settings.summarizer_enabled) == (["gone"], False)
+    assert (stop.calls, stop.instance.settings.summarizer_enabled) == (["gone"], False)
 
 
 @pytest.mark.parametrize("error", [Unavailable("no answer"), OSError(5, "Input/output error")])
-async def test_what_fails_does_not_keep_the_stop_from_coming(monkeypatch: pytest.MonkeyPatch, error: Exception) -> None:
+async def test_errors_do_not_prevent_the_stop(monkeypatch: pytest.MonkeyPatch, error: Exception) -> None:
     stop = Stop(monkeypatch)
     stop.failed = error
-    await stop.quiet()
+    await stop.disable_summarizer()
     assert stop.instance.settings.summarizer_enabled
     stop.failed = True
     stop.gone = error
-    await stop.quiet()
+    await stop.disable_summarizer()
     stop.stopping.close()
     assert stop.instance.settings.summarizer_enabled
 
 
-async def test_during_a_planned_stop_nobody_else_switches_it(world: World) -> None:
+async def test_poll_leaves_summarizer_alone_during_planned_stop(world: World) -> None:
     world.fails = True
-    await world.look()
+    await world.poll()
     world.instance.settings.summarizer_enabled = False
-    await world.look()
+    await world.poll()
     assert world.asked == 1
     assert world.instance.report.warnings == {}

@@ -1,4 +1,4 @@
-"""A query that fills the volume with its temporary files, and whether the primary moves for it."""
+"""Whether a volume filled by a query's temporary files causes a switchover."""
 
 from __future__ import annotations
 
@@ -24,15 +24,15 @@ LEASE = LeaseState(epoch=5, holder=A, bootstrap="orders-1", mode="quorum", voter
 
 
 class Primary:
-    """Of a volume of 100 GB, and a replica that has room. `free` in GB."""
+    """A primary with `free` GB left on a 100 GB volume. Its replica has plenty of space."""
 
     def __init__(self, monkeypatch: pytest.MonkeyPatch, pgdata: Path) -> None:
         self.now = 1000 * SECOND
         self.free = 1
-        self.moves = AsyncMock()
+        self.switchover = AsyncMock()
         monkeypatch.setattr(module, "boottime", lambda: self.now)
         monkeypatch.setattr(module.demotion, "check_switchover_target", AsyncMock(return_value=B))
-        monkeypatch.setattr(module.demotion, "switchover", self.moves)
+        monkeypatch.setattr(module.demotion, "switchover", self.switchover)
         self.query = pgdata / "base" / "pgsql_tmp" / "pgsql_tmp41.0.fileset" / "0.0"
         self.query.parent.mkdir(parents=True)
         disk = {"total_bytes": 100 * GB, "free_bytes": 90 * GB}
@@ -58,13 +58,13 @@ class Primary:
         )
         self.volume = DiskSpaceMonitor(instance, reserve, AsyncMock())
 
-    def sorts(self, size: int) -> None:
+    def write_temporary_files(self, size: int) -> None:
         with self.query.open("wb") as file:
             file.truncate(size * GB)
 
-    async def moved(self) -> bool:
+    async def switched_over(self) -> bool:
         await self.volume.poll()
-        return self.moves.await_count > 0
+        return self.switchover.await_count > 0
 
 
 @pytest.fixture
@@ -72,32 +72,32 @@ def primary(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Primary:
     return Primary(monkeypatch, tmp_path)
 
 
-async def test_a_full_volume_moves_it_at_once(primary: Primary) -> None:
-    primary.sorts(1)  # without these it would be nearly as full
-    assert await primary.moved()
+async def test_full_volume_causes_immediate_switchover(primary: Primary) -> None:
+    primary.write_temporary_files(1)  # without these it would be nearly as full
+    assert await primary.switched_over()
 
 
-async def test_files_that_go_with_their_query_do_not(primary: Primary) -> None:
-    primary.sorts(40)
-    assert not await primary.moved()
+async def test_short_lived_temporary_files_cause_no_switchover(primary: Primary) -> None:
+    primary.write_temporary_files(40)
+    assert not await primary.switched_over()
     assert primary.volume._instance.volume.space.writes_stopped
-    primary.query.unlink()  # it found no room and failed
+    primary.query.unlink()  # the query ran out of space and failed
     primary.free = 41
-    assert not await primary.moved()
+    assert not await primary.switched_over()
     assert not primary.volume._instance.volume.space.writes_stopped
 
 
-async def test_a_query_that_keeps_them_does_after_a_while(primary: Primary) -> None:
-    primary.sorts(40)
-    assert not await primary.moved()
+async def test_lasting_temporary_files_cause_delayed_switchover(primary: Primary) -> None:
+    primary.write_temporary_files(40)
+    assert not await primary.switched_over()
     primary.now += 29 * SECOND
-    assert not await primary.moved()
+    assert not await primary.switched_over()
     primary.now += 1 * SECOND
-    assert await primary.moved()
+    assert await primary.switched_over()
 
 
-async def test_files_that_go_in_this_moment_count_as_room(primary: Primary, monkeypatch: pytest.MonkeyPatch) -> None:
-    """The volume is looked at first, and then the files are not there any more."""
-    looks = iter([1, 41])
-    monkeypatch.setattr(primary.volume._reserve, "measure", lambda: (100 * GB, next(looks) * GB, 0))
-    assert not await primary.moved()
+async def test_files_deleted_during_poll_count_as_free_space(primary: Primary, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The files disappear after the volume is measured and before they are counted."""
+    measurements = iter([1, 41])
+    monkeypatch.setattr(primary.volume._reserve, "measure", lambda: (100 * GB, next(measurements) * GB, 0))
+    assert not await primary.switched_over()

@@ -1,4 +1,4 @@
-"""What absent fields stand for."""
+"""Defaults for omitted fields."""
 
 from __future__ import annotations
 
@@ -37,11 +37,11 @@ def test_the_sync_rule_by_size(instances: int, sync: dict[str, Any], rule: SyncR
 
 
 def test_delayed_replicas_do_not_count() -> None:
-    late = [{"instance": "orders-4", "delaySeconds": 60}]
-    spec = _spec(instances=4, replication={"delayed": late})
+    delayed = [{"instance": "orders-4", "delaySeconds": 60}]
+    spec = _spec(instances=4, replication={"delayed": delayed})
     assert sync_rule(spec) == SyncRule("quorum", 1, "required")
     assert fill("orders", spec).delays == {"orders-4": 60}
-    assert sync_rule(_spec(instances=2, replication={"delayed": late})) == SyncRule("alone", 0, "preferred")
+    assert sync_rule(_spec(instances=2, replication={"delayed": delayed})) == SyncRule("alone", 0, "preferred")
 
 
 def test_cascading_replicas_do_not_count() -> None:
@@ -51,23 +51,28 @@ def test_cascading_replicas_do_not_count() -> None:
     assert fill("orders", spec).cascading == {"orders-5": ""}
 
 
-def test_the_smallest_spec_has_everything() -> None:
-    made = fill("orders", _spec())
-    assert (made.engine, made.version, made.mode, made.reads) == ("postgresql", "17", "primary-replica", "strict")
-    assert (made.health_interval_milliseconds, made.health_timeout_milliseconds) == (10_000, 5_000)
-    assert made.sync_interval_milliseconds == 30_000
-    assert (made.database, made.owner, made.superuser_access) == ("app", "app", False)
-    assert (made.deletion_policy, made.backup_store, made.compression) == ("Retain", None, "gzip")
-    assert made.backup_keys == {}
+def test_minimal_spec_gets_all_defaults() -> None:
+    defaults = fill("orders", _spec())
+    assert (defaults.engine, defaults.version, defaults.mode, defaults.reads) == (
+        "postgresql",
+        "17",
+        "primary-replica",
+        "strict",
+    )
+    assert (defaults.health_interval_milliseconds, defaults.health_timeout_milliseconds) == (10_000, 5_000)
+    assert defaults.sync_interval_milliseconds == 30_000
+    assert (defaults.database, defaults.owner, defaults.superuser_access) == ("app", "app", False)
+    assert (defaults.deletion_policy, defaults.backup_store, defaults.compression) == ("Retain", None, "gzip")
+    assert defaults.backup_keys == {}
 
 
-@pytest.mark.parametrize(("asked", "in_force"), [(8_000, 8_000), (60_000, 10_000)])
-def test_a_look_at_an_instance_is_as_long_as_the_status_says(asked: int, in_force: int) -> None:
-    spec = _spec(replication={"healthCheck": {"intervalMilliseconds": 60_000, "timeoutMilliseconds": asked}})
-    assert fill("orders", spec).health_timeout_milliseconds == in_force
+@pytest.mark.parametrize(("requested", "effective"), [(8_000, 8_000), (60_000, 10_000)])
+def test_health_check_timeout_is_capped(requested: int, effective: int) -> None:
+    spec = _spec(replication={"healthCheck": {"intervalMilliseconds": 60_000, "timeoutMilliseconds": requested}})
+    assert fill("orders", spec).health_timeout_milliseconds == effective
 
 
-def test_the_older_word_for_the_mode_means_the_same() -> None:
+def test_master_slave_is_an_alias_of_primary_replica() -> None:
     assert fill("orders", _spec(replication={"mode": "master-slave"})).mode == "primary-replica"
 
 
@@ -91,23 +96,21 @@ THEIRS = {"keySecret": {"name": "theirs", "key": "k"}}
         (None, THEIRS, ("theirs", "k")),
         (MINE, THEIRS, ("theirs", "k")),
         (PLAIN, THEIRS, ("theirs", "k")),
-        (THEIRS, MINE, ("mine", "key")),  # and not the entry of the other one's Secret
+        (THEIRS, MINE, ("mine", "key")),  # the entry name is not inherited from the cluster's Secret
         (MINE, PLAIN, None),
         (None, PLAIN, None),
     ],
 )
-def test_a_store_s_own_key_stands_in_place_of_the_cluster_s(
-    of_cluster: Any, of_store: Any, key: tuple[str, str] | None
-) -> None:
+def test_store_key_overrides_cluster_key(of_cluster: Any, of_store: Any, key: tuple[str, str] | None) -> None:
     store = {"name": "offsite", "s3": S3, **({} if of_store is None else {"encryption": of_store})}
     backup = {"stores": [{"name": "other", "s3": S3}, store], "encryption": of_cluster}
     found = fill("orders", _spec(backup=backup)).backup_keys
     assert (None if found["offsite"] is None else (found["offsite"].name, found["offsite"].key)) == key
     alone = fill("orders", _spec(backup={**backup, "stores": backup["stores"][:1]})).backup_keys
-    assert found["other"] == alone["other"], "one store's key is none of another's business"
+    assert found["other"] == alone["other"], "one store's key must not affect another store"
 
 
-def test_numbers_and_words_in_manifests_are_text_to_the_operator() -> None:
+def test_numbers_in_manifests_are_read_as_strings() -> None:
     spec = _spec(
         version=17, parameters={"max_connections": 200, "work_mem": "64MB"}, resources={"requests": {"cpu": 2}}
     )
@@ -117,7 +120,7 @@ def test_numbers_and_words_in_manifests_are_text_to_the_operator() -> None:
 
 
 @pytest.mark.parametrize(
-    ("asked", "days", "count"),
+    ("requested", "days", "count"),
     [
         (None, 30, None),
         ({}, 30, None),
@@ -128,9 +131,9 @@ def test_numbers_and_words_in_manifests_are_text_to_the_operator() -> None:
         ({"graceHours": 24, "dryRun": True}, 30, None),
     ],
 )
-def test_retention(asked: dict[str, int] | None, days: int | None, count: int | None) -> None:
+def test_retention(requested: dict[str, int] | None, days: int | None, count: int | None) -> None:
     spec = BackupSchedule.model_validate(
-        manifest("BackupSchedule", {"retention": asked} if asked is not None else {})
+        manifest("BackupSchedule", {"retention": requested} if requested is not None else {})
     ).spec
     rules = retention(spec)
     assert (rules.days, rules.count) == (days, count)

@@ -21,7 +21,7 @@ def test_parameters_become_text_with_names_in_lower_case() -> None:
     assert validate(parameters, "17") == []
 
 
-def test_a_parameter_of_the_operator_is_refused_in_any_case() -> None:
+def test_managed_parameter_is_refused_regardless_of_case() -> None:
     (refusal,) = refusals(cluster(parameters={"Archive_Command": "true"}))
     assert refusal.startswith("spec.parameters: parameter archive_command ")
     (finding,) = validate(cluster(parameters={"Fsync": False}).spec.parameters, "17")

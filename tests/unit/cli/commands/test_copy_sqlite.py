@@ -107,7 +107,7 @@ def test_the_source_is_recognized_under_any_name(origin):
     assert matriarch("copy", *origin, "--to", f"file:{COPY}")["rows"] == 6
 
 
-def test_a_copy_that_was_moved_is_not_replaced_without_a_question():
+def test_moved_copy_is_replaced_only_after_confirmation():
     matriarch("copy", "--url", "file:shop.db", "--to", "file:out/other.db")
     shutil.move("out/other.db", COPY)
     with pytest.raises(CommandError, match="--yes"):

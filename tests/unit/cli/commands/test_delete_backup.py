@@ -1,4 +1,4 @@
-"""`matriarch delete-backup`: what it deletes, what it refuses, and that it asks."""
+"""`matriarch delete-backup`: deletion, confirmation and refusals."""
 
 from __future__ import annotations
 
@@ -25,42 +25,42 @@ def store(tmp_path: Path) -> LocalDirectory:
 
 
 @pytest.fixture
-def made(store: LocalDirectory) -> list[Manifest]:
+def backups(store: LocalDirectory) -> list[Manifest]:
     return [add(store, age) for age in (3, 2, 1)]
 
 
-def delete(store: LocalDirectory, *words: str) -> subprocess.CompletedProcess[str]:
+def delete(store: LocalDirectory, *args: str) -> subprocess.CompletedProcess[str]:
     key = {"BACKUP_ENCRYPTION_KEY": KEY.secret.hex()}
-    return matriarch("delete-backup", "--store", store.address, *words, **key)
+    return matriarch("delete-backup", "--store", store.address, *args, **key)
 
 
-def test_the_named_one_goes_and_leaves_a_tombstone(store: LocalDirectory, made: list[Manifest]) -> None:
-    done = delete(store, made[0].body.name, "--yes")
-    assert (done.returncode, done.stdout) == (0, f"{made[0].body.file} was deleted.\n")
-    assert sorted(ids(store)) == sorted(m.body.id for m in made[1:])
-    assert store.size(made[0].body.object.path) is None
-    assert store.get(catalog.tombstone_key(made[0])) is not None
-    done = delete(store, made[0].body.name, "--yes")
-    assert (done.returncode, "Traceback" in done.stderr) == (Exit.NOT_FOUND, False)
+def test_deletes_named_backup_and_leaves_tombstone(store: LocalDirectory, backups: list[Manifest]) -> None:
+    result = delete(store, backups[0].body.name, "--yes")
+    assert (result.returncode, result.stdout) == (0, f"{backups[0].body.file} was deleted.\n")
+    assert sorted(ids(store)) == sorted(m.body.id for m in backups[1:])
+    assert store.size(backups[0].body.object.path) is None
+    assert store.get(catalog.tombstone_key(backups[0])) is not None
+    result = delete(store, backups[0].body.name, "--yes")
+    assert (result.returncode, "Traceback" in result.stderr) == (Exit.NOT_FOUND, False)
 
 
-def test_it_asks_first(store: LocalDirectory, made: list[Manifest]) -> None:
-    done = delete(store, made[0].body.id)
-    assert (done.returncode, "add --yes" in done.stderr) == (Exit.USAGE, True)  # nobody is there to answer
-    assert made[0].body.file in done.stderr
+def test_requires_confirmation(store: LocalDirectory, backups: list[Manifest]) -> None:
+    result = delete(store, backups[0].body.id)
+    assert (result.returncode, "add --yes" in result.stderr) == (Exit.USAGE, True)  # there is no terminal to prompt on
+    assert backups[0].body.file in result.stderr
     assert len(ids(store)) == 3
 
 
-def test_the_last_good_one_stays_unless_it_is_said(store: LocalDirectory, made: list[Manifest]) -> None:
-    names = [m.body.name for m in made]
-    done = delete(store, *names, "--yes")
-    assert (done.returncode, "[LastGoodBackup]" in done.stderr) == (Exit.DEGRADED, True)
+def test_deleting_last_good_backup_needs_a_flag(store: LocalDirectory, backups: list[Manifest]) -> None:
+    names = [m.body.name for m in backups]
+    result = delete(store, *names, "--yes")
+    assert (result.returncode, "[LastGoodBackup]" in result.stderr) == (Exit.DEGRADED, True)
     assert len(ids(store)) == 3
-    done = delete(store, *names, "--yes", "--last-good", "-o", "json")
-    assert set(json.loads(done.stdout)["deleted"]) == {m.body.file for m in made}
+    result = delete(store, *names, "--yes", "--last-good", "-o", "json")
+    assert set(json.loads(result.stdout)["deleted"]) == {m.body.file for m in backups}
     assert ids(store) == []
 
 
-def test_a_folder_that_is_no_clusters_is_refused(tmp_path: Path) -> None:
-    done = matriarch("delete-backup", "latest", "--yes", "--store", str(tmp_path))
-    assert (done.returncode, "is not a cluster's directory" in done.stderr) == (Exit.NOT_FOUND, True)
+def test_directory_without_a_cluster_is_refused(tmp_path: Path) -> None:
+    result = matriarch("delete-backup", "latest", "--yes", "--store", str(tmp_path))
+    assert (result.returncode, "is not a cluster's directory" in result.stderr) == (Exit.NOT_FOUND, True)

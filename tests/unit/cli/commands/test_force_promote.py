@@ -1,4 +1,4 @@
-"""`matriarch promote --force`: what it says may be lost, what it asks for, and how it tells what became of it."""
+"""`matriarch promote --force`: the data loss warning, the request and the reported outcome."""
 
 from __future__ import annotations
 
@@ -33,9 +33,9 @@ class Kubernetes:
 
     def __init__(self, state: str = "done", message: str = "orders-2 is primary.") -> None:
         self.status = dict(LOST)
-        self.told = {"state": state, "message": message}
-        self.asked: list[str | None] = []
-        self.away = False
+        self.outcome = {"state": state, "message": message}
+        self.requests: list[str | None] = []
+        self.operator_down = False
         self.lease: LeaseState | None = LEASE
 
     async def get(self, kind: str, *_: str) -> dict[str, Any]:
@@ -48,16 +48,16 @@ class Kubernetes:
         )
 
     async def patch(self, _: str, __: str, ___: str, change: dict[str, Any]) -> None:
-        self.asked.append(change["metadata"]["annotations"][TAKEOVER])
-        if self.away:
+        self.requests.append(change["metadata"]["annotations"][TAKEOVER])
+        if self.operator_down:
             return
-        self.status = {**self.status, "handled": {"forcedTakeover": self.asked[-1]}, "switchover": self.told}
+        self.status = {**self.status, "handled": {"forcedTakeover": self.requests[-1]}, "switchover": self.outcome}
 
     def call(self, work: Callable[[Any, str], Awaitable[Any]], _: str | None, **__: str) -> Any:
-        async def whole() -> Any:
+        async def run() -> Any:
             return await work(self, "prod")
 
-        return asyncio.run(whole())
+        return asyncio.run(run())
 
 
 def promote(kubernetes: Kubernetes, monkeypatch: pytest.MonkeyPatch, *, yes: bool = True, timeout: float = 75) -> None:
@@ -65,35 +65,35 @@ def promote(kubernetes: Kubernetes, monkeypatch: pytest.MonkeyPatch, *, yes: boo
     force_promote.promote("orders", "orders-2", None, yes=yes, timeout=timeout, as_json=False)
 
 
-def test_it_says_what_is_lost_asks_for_this_epoch_and_tells_the_outcome(
+def test_warns_of_loss_requests_current_epoch_and_reports_outcome(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     kubernetes = Kubernetes()
     promote(kubernetes, monkeypatch)
-    (asked,) = kubernetes.asked
-    assert asked is not None
-    assert asked.startswith("orders-2@7@")
-    told = capsys.readouterr()
-    assert "orders-1 last reported 0/5000000, so at least 32.0 MiB of WAL will be lost" in told.err
-    assert "orders-2 is primary. The cluster's PossibleLoss" in told.out
+    (request,) = kubernetes.requests
+    assert request is not None
+    assert request.startswith("orders-2@7@")
+    output = capsys.readouterr()
+    assert "orders-1 last reported 0/5000000, so at least 32.0 MiB of WAL will be lost" in output.err
+    assert "orders-2 is primary. The cluster's PossibleLoss" in output.out
 
 
-def test_a_refusal_is_told_in_the_instance_s_words(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_refusal_shows_message_from_instance(monkeypatch: pytest.MonkeyPatch) -> None:
     with pytest.raises(Refused, match="failed: orders-1 answers"):
         promote(Kubernetes("aborted", "orders-1 answers"), monkeypatch)
 
 
-def test_an_operator_that_is_away_loses_no_writes_on_a_later_day(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_request_is_withdrawn_if_operator_is_down(monkeypatch: pytest.MonkeyPatch) -> None:
     kubernetes = Kubernetes()
-    kubernetes.away = True
+    kubernetes.operator_down = True
     with pytest.raises(Unavailable, match="withdrawn"):
         promote(kubernetes, monkeypatch, timeout=0)
-    assert len(kubernetes.asked) == 2
-    assert kubernetes.asked[-1] is None
+    assert len(kubernetes.requests) == 2
+    assert kubernetes.requests[-1] is None
 
 
 @pytest.mark.parametrize(("terminal", "end"), [(True, typer.Abort), (False, SystemExit)])
-def test_without_a_yes_nothing_is_asked_for(
+def test_nothing_is_requested_without_confirmation(
     terminal: bool, end: type[BaseException], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     kubernetes = Kubernetes()
@@ -102,11 +102,11 @@ def test_without_a_yes_nothing_is_asked_for(
     monkeypatch.setattr("sys.stdin", answers)
     with pytest.raises(end):
         promote(kubernetes, monkeypatch, yes=False)
-    assert kubernetes.asked == []
+    assert kubernetes.requests == []
 
 
 @pytest.mark.parametrize(
-    ("lease", "says"),
+    ("lease", "message"),
     [
         (None, "unknown how much more"),
         (replace(LEASE, epoch=6), "unknown how much more"),
@@ -115,19 +115,19 @@ def test_without_a_yes_nothing_is_asked_for(
         (replace(LEASE, wal=WalPosition(1, 0x3000001)), "at least 1 B of WAL will be lost"),
     ],
 )
-def test_what_is_known_of_the_loss(lease: LeaseState | None, says: str) -> None:
+def test_data_loss_description(lease: LeaseState | None, message: str) -> None:
     found = force_promote.plan_takeover({"metadata": {"name": "orders"}, "status": LOST}, "orders-2", lease)
-    assert says in force_promote.describe_data_loss(found)
+    assert message in force_promote.describe_data_loss(found)
 
 
 @pytest.mark.parametrize(
-    ("status", "why"),
+    ("status", "message"),
     [
         ({**LOST, "primary": "orders-1"}, "Omit --force"),
         ({**LOST, "leadership": {}}, "never had a primary"),
         ({}, "no instance orders-2"),
     ],
 )
-def test_where_there_is_nothing_to_force(status: dict[str, Any], why: str) -> None:
-    with pytest.raises(Refused, match=why):
+def test_inapplicable_takeover_is_refused(status: dict[str, Any], message: str) -> None:
+    with pytest.raises(Refused, match=message):
         force_promote.plan_takeover({"metadata": {"name": "orders"}, "status": status}, "orders-2", None)

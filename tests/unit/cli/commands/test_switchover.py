@@ -1,4 +1,4 @@
-"""`matriarch switchover` and `promote`: whom they choose, and that they tell what became of it."""
+"""`matriarch switchover` and `promote`: the choice of target and the reported outcome."""
 
 from __future__ import annotations
 
@@ -23,11 +23,11 @@ def instance(number: int, **more: Any) -> dict[str, Any]:
 
 
 class Kubernetes:
-    """A cluster whose operator says `told` about each wish, one after the other; none: it is away."""
+    """A cluster whose operator reports `outcomes` in turn. Without any, the operator is down."""
 
-    def __init__(self, *told: dict[str, str]) -> None:
-        self.told = list(told)
-        self.asked: list[str | None] = []
+    def __init__(self, *outcomes: dict[str, str]) -> None:
+        self.outcomes = list(outcomes)
+        self.requests: list[str | None] = []
         self.replication: dict[str, Any] = {}
         self.status: dict[str, Any] = {
             "primary": "orders-1",
@@ -43,8 +43,8 @@ class Kubernetes:
     async def get(self, kind: str, *_: str) -> dict[str, Any] | None:
         if kind == "Lease":
             return None
-        if self.asked and self.told:
-            self.status |= {"handled": {"switchover": self.asked[0]}, "switchover": self.told.pop(0)}
+        if self.requests and self.outcomes:
+            self.status |= {"handled": {"switchover": self.requests[0]}, "switchover": self.outcomes.pop(0)}
         return {
             "metadata": {"name": "orders", "namespace": "prod"},
             "spec": {"replication": self.replication},
@@ -52,16 +52,16 @@ class Kubernetes:
         }
 
     async def patch(self, _: str, __: str, ___: str, change: dict[str, Any]) -> None:
-        self.asked.append(change["metadata"]["annotations"][SWITCHOVER])
+        self.requests.append(change["metadata"]["annotations"][SWITCHOVER])
 
     def call(self, work: Callable[[Any, str], Awaitable[Any]], _: str | None, **__: str) -> Any:
-        async def whole() -> Any:
+        async def run() -> Any:
             return await work(self, "prod")
 
-        return asyncio.run(whole())
+        return asyncio.run(run())
 
 
-def ask(
+def run_switchover(
     kubernetes: Kubernetes, monkeypatch: pytest.MonkeyPatch, to: str | None = None, *, as_json: bool = False
 ) -> None:
     monkeypatch.setattr(cluster, "call", kubernetes.call)
@@ -72,46 +72,46 @@ def ask(
 RUNNING = {"to": "orders-3", "state": "running"}
 
 
-def test_it_waits_until_there_is_another_primary(
-    monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
-) -> None:
+def test_waits_for_new_primary(monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]) -> None:
     kubernetes = Kubernetes(RUNNING, {**RUNNING, "state": "done", "message": "orders-3 is primary."})
-    ask(kubernetes, monkeypatch)
-    assert [str(wish).partition("@")[0] for wish in kubernetes.asked] == ["orders-3"]
-    told = capsys.readouterr()
-    assert told.out == "orders-3 is primary.\n"
-    assert "orders-3 is taking over" in told.err
+    run_switchover(kubernetes, monkeypatch)
+    assert [str(request).partition("@")[0] for request in kubernetes.requests] == ["orders-3"]
+    output = capsys.readouterr()
+    assert output.out == "orders-3 is primary.\n"
+    assert "orders-3 is taking over" in output.err
 
 
 def test_json_output_is_the_result(monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]) -> None:
     result = {**RUNNING, "state": "done"}
-    ask(Kubernetes(result), monkeypatch, as_json=True)
+    run_switchover(Kubernetes(result), monkeypatch, as_json=True)
     assert json.loads(capsys.readouterr().out) == result
 
 
 @pytest.mark.parametrize("before", [(), (RUNNING,)])
 def test_a_refusal_is_a_failure_with_its_reason(before: tuple[dict[str, str], ...], monkeypatch: Any) -> None:
     with pytest.raises(Refused, match="does not stream") as caught:
-        ask(Kubernetes(*before, {"state": "aborted", "message": "it does not stream"}), monkeypatch, "orders-2")
+        run_switchover(
+            Kubernetes(*before, {"state": "aborted", "message": "it does not stream"}), monkeypatch, "orders-2"
+        )
     assert exit_for(caught.value) == 1
 
 
-def test_without_an_operator_the_wish_does_not_stay(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_request_is_withdrawn_if_operator_is_down(monkeypatch: pytest.MonkeyPatch) -> None:
     kubernetes = Kubernetes()
     with pytest.raises(Unavailable, match="withdrawn"):
-        ask(kubernetes, monkeypatch)
-    assert kubernetes.asked[1:] == [None]
+        run_switchover(kubernetes, monkeypatch)
+    assert kubernetes.requests[1:] == [None]
 
 
-def test_what_has_begun_goes_on(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_running_switchover_is_not_withdrawn_on_timeout(monkeypatch: pytest.MonkeyPatch) -> None:
     kubernetes = Kubernetes(RUNNING)
     with pytest.raises(Unavailable, match="still in progress"):
-        ask(kubernetes, monkeypatch)
-    assert len(kubernetes.asked) == 1
+        run_switchover(kubernetes, monkeypatch)
+    assert len(kubernetes.requests) == 1
 
 
 @pytest.mark.parametrize(
-    ("to", "why", "code"),
+    ("to", "message", "code"),
     [
         ("orders-9", "no instance", 3),
         ("orders-1", "already", 1),
@@ -119,15 +119,15 @@ def test_what_has_begun_goes_on(monkeypatch: pytest.MonkeyPatch) -> None:
         ("orders-3", "cascading", 1),
     ],
 )
-def test_what_cannot_be_is_not_asked_for(to: str, why: str, code: int, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_invalid_target_is_not_requested(to: str, message: str, code: int, monkeypatch: pytest.MonkeyPatch) -> None:
     kubernetes = Kubernetes()
     kubernetes.replication = {
         "delayed": [{"instance": "orders-2", "delaySeconds": 60}],
         "cascading": [{"instance": "orders-3"}],
     }
-    with pytest.raises(MatriarchError, match=why) as caught:
-        ask(kubernetes, monkeypatch, to)
-    assert (exit_for(caught.value), kubernetes.asked) == (code, [])
+    with pytest.raises(MatriarchError, match=message) as caught:
+        run_switchover(kubernetes, monkeypatch, to)
+    assert (exit_for(caught.value), kubernetes.requests) == (code, [])
 
 
 @pytest.mark.parametrize(
@@ -155,7 +155,7 @@ def test_what_cannot_be_is_not_asked_for(to: str, why: str, code: int, monkeypat
         ([instance(2, voter=False)], {}, {}, None),
     ],
 )
-def test_the_best_is_whom_the_controller_would_take(
+def test_default_target_matches_choice_of_controller(
     instances: list[Any], replication: Any, status: Any, best: int | None
 ) -> None:
     obj = {"spec": {"replication": replication}, "status": {"instanceStatuses": instances, **status}}
@@ -166,18 +166,16 @@ def test_the_best_is_whom_the_controller_would_take(
         assert switchover.best_replica(obj) == f"orders-{best}"
 
 
-def test_a_restart_is_an_annotation_that_the_pods_do_not_have_yet(
-    monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
-) -> None:
-    asked: list[tuple[Any, ...]] = []
+def test_restart_annotates_the_cluster(monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]) -> None:
+    requests: list[tuple[Any, ...]] = []
 
     class Patched(Kubernetes):
-        async def patch(self, *what: Any) -> None:
-            asked.append(what)
+        async def patch(self, *args: Any) -> None:
+            requests.append(args)
 
     monkeypatch.setattr(cluster, "call", Patched().call)
     kubernetes_cluster.restart("orders", None, as_json=False)
-    ((kind, namespace, name, change),) = asked
+    ((kind, namespace, name, change),) = requests
     assert (kind, namespace, name) == ("DatabaseCluster", "prod", "orders")
     assert change["metadata"]["annotations"][RESTART]
     assert "rolling restart of orders" in capsys.readouterr().out

@@ -42,14 +42,14 @@ async def connected(port: int, greeting: bytes = b"who") -> AsyncIterator[asynci
         yield reader
 
 
-async def who(port: int) -> bytes:
+async def answering_pod(port: int) -> bytes:
     async with connected(port) as reader:
         return await reader.read(100)
 
 
 async def test_the_port_survives_closed_connections(api: ApiServer) -> None:
     async with listening(api) as port:
-        assert [await who(port) for _ in range(3)] == [b"orders-1"] * 3
+        assert [await answering_pod(port) for _ in range(3)] == [b"orders-1"] * 3
 
 
 async def test_large_data_passes_unchanged(api: ApiServer) -> None:
@@ -72,7 +72,7 @@ async def test_a_new_connection_waits_for_the_next_primary(api: ApiServer, fault
             api.not_listening.add("orders-1")
         else:
             api.statuses["orders-1/portforward"] = 404 if fault == "no Pod" else 500
-        waiting = asyncio.create_task(who(port))
+        waiting = asyncio.create_task(answering_pod(port))
         await until(lambda: len(api.requests) > 8)
         api.route("orders-rw", "orders-2")
         assert await waiting == b"orders-2"
@@ -81,7 +81,7 @@ async def test_a_new_connection_waits_for_the_next_primary(api: ApiServer, fault
 async def test_the_wait_is_bounded(api: ApiServer) -> None:
     async with listening(api, timeout=0.2) as port:
         api.route("orders-rw")
-        assert await who(port) == b""
+        assert await answering_pod(port) == b""
 
 
 async def test_connections_to_a_former_primary_are_closed(api: ApiServer) -> None:
@@ -103,9 +103,9 @@ async def test_the_same_replica_is_used_while_it_is_ready(api: ApiServer) -> Non
     api.route("orders-ro", "orders-3")
     async with listening(api, replica=True) as port:
         api.route("orders-ro", "orders-2", "orders-3")
-        assert await who(port) == b"orders-3"
+        assert await answering_pod(port) == b"orders-3"
         api.route("orders-ro", "orders-2")
-        assert await who(port) == b"orders-2"
+        assert await answering_pod(port) == b"orders-2"
 
 
 async def test_connections_over_the_limit_are_closed(api: ApiServer, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -24,7 +24,7 @@ START = datetime(2026, 3, 1, 1, 59, tzinfo=UTC)
         ({"BACKUP_SCHEDULE": "Off"}, (None, 30)),
     ],
 )
-def test_the_variables(variables: dict[str, str], expected: Any) -> None:
+def test_policy_is_read_from_variables(variables: dict[str, str], expected: Any) -> None:
     policy = backup_policy(variables, (), unencrypted=True)
     assert (policy.cron, policy.retention_days) == expected
 

@@ -1,4 +1,4 @@
-"""Settings of an application's own backups as resources: what the operator's own rules take, and nothing silently."""
+"""An application's backup settings are translated into valid resources, and no setting is dropped silently."""
 
 from __future__ import annotations
 
@@ -22,7 +22,9 @@ KEY = "aGVsbG8gd29ybGQgaGVsbG8gd29ybGQgaGVsbG8gd28="
 S3 = {"BACKUP_S3_BUCKET": "acme", "BACKUP_S3_ACCESS_KEY": "a", "BACKUP_S3_SECRET_KEY": "b"}
 
 
-def made(notes: list[str] | None = None, *, from_files: bool = False, **variables: str) -> dict[tuple[str, str], Any]:
+def translated(
+    notes: list[str] | None = None, *, from_files: bool = False, **variables: str
+) -> dict[tuple[str, str], Any]:
     """Translate and validate. `notes` receives the warnings and what was not translated."""
     key = "content of /k.json" if "BACKUP_GCS_KEY_FILE" in variables else None
     result = translate("orders", {"HOME": "/", **variables}, from_files=from_files, volume="5Gi", gcs_key=key)
@@ -38,8 +40,8 @@ def made(notes: list[str] | None = None, *, from_files: bool = False, **variable
     return {(o["kind"], o["metadata"]["name"]): o for o in found}
 
 
-def test_the_defaults_are_those_of_the_variables() -> None:
-    found = made()
+def test_unset_variables_keep_their_defaults() -> None:
+    found = translated()
     assert set(found) == {("DatabaseCluster", "orders"), ("BackupSchedule", "orders-local")}
     assert found["DatabaseCluster", "orders"]["spec"] == {
         "backup": {"stores": [{"name": "local", "local": {"size": "5Gi"}}]}
@@ -48,8 +50,8 @@ def test_the_defaults_are_those_of_the_variables() -> None:
     assert schedule == {"cluster": "orders", "store": "local", "cron": "0 2 * * *", "retention": {"days": 30}}
 
 
-def test_every_variable_has_its_place() -> None:
-    found = made(
+def test_every_variable_is_translated() -> None:
+    found = translated(
         **S3, BACKUP_S3_REGION="eu-central-1", BACKUP_SCHEDULE="5 4 * * *", BACKUP_RETENTION_DAYS="7",
         BACKUP_COMPRESSION="false", BACKUP_ENCRYPTION="true", BACKUP_ENCRYPTION_KEY=KEY, BACKUP_LOCAL="no",
         BACKUP_GCS_BUCKET="offsite", BACKUP_GCS_PROJECT_ID="acme-1", BACKUP_GCS_KEY_FILE="/k.json",
@@ -81,13 +83,13 @@ def test_every_variable_has_its_place() -> None:
         assert (schedule["cron"], schedule["retention"]) == ("5 4 * * *", {"days": 7})
 
 
-def test_encryption_is_switched_off_in_so_many_words() -> None:
-    backup = made(BACKUP_ENCRYPTION="false")["DatabaseCluster", "orders"]["spec"]["backup"]
+def test_disabled_encryption_is_explicit() -> None:
+    backup = translated(BACKUP_ENCRYPTION="false")["DatabaseCluster", "orders"]["spec"]["backup"]
     assert backup["encryption"] == {"disabled": "i-accept-plaintext-backups"}
 
 
 @pytest.mark.parametrize(
-    ("variables", "says"),
+    ("variables", "message"),
     [
         ({"BACKUP_S3_BUCKET": "acme", "BACKUP_S3_SECRET_KEY": "b"}, "Set both, or neither"),
         ({"BACKUP_S3_ACCESS_KEY": "a", "BACKUP_S3_REGION": "r"}, "KEY is set, but BACKUP_S3_BUCKET is not"),
@@ -111,26 +113,26 @@ def test_encryption_is_switched_off_in_so_many_words() -> None:
         ({"BACKUP_BUCKET": "x"}, "Unknown settings: BACKUP_BUCKET"),
     ],
 )
-def test_what_is_wrong_is_named(variables: dict[str, str], says: str) -> None:
-    with pytest.raises(Refused, match=says):
-        made(**variables)
+def test_error_names_the_invalid_setting(variables: dict[str, str], message: str) -> None:
+    with pytest.raises(Refused, match=message):
+        translated(**variables)
 
 
-def test_a_bucket_without_keys_is_opened_by_the_role_of_the_pods() -> None:
+def test_bucket_without_keys_uses_iam_role() -> None:
     notes: list[str] = []
-    found = made(notes, BACKUP_S3_BUCKET="acme", BACKUP_LOCAL="false")
+    found = translated(notes, BACKUP_S3_BUCKET="acme", BACKUP_LOCAL="false")
     assert found["DatabaseCluster", "orders"]["spec"]["backup"]["stores"] == [{"name": "s3", "s3": {"bucket": "acme"}}]
     assert not any(kind == "Secret" for kind, _ in found)
     (line,) = notes
     assert "IAM role" in line
 
 
-@pytest.mark.parametrize("place", ["BACKUP_S3_REGION", "BACKUP_GCS_PROJECT_ID"])
-def test_a_region_without_a_bucket_is_left_out(place: str) -> None:
+@pytest.mark.parametrize("variable", ["BACKUP_S3_REGION", "BACKUP_GCS_PROJECT_ID"])
+def test_a_region_without_a_bucket_is_left_out(variable: str) -> None:
     notes: list[str] = []
-    assert made(notes, **{place: "eu-central-1"}) == made()
+    assert translated(notes, **{variable: "eu-central-1"}) == translated()
     (line,) = notes
-    assert f"{place} is ignored" in line
+    assert f"{variable} is ignored" in line
 
 
 @pytest.mark.parametrize(
@@ -138,13 +140,13 @@ def test_a_region_without_a_bucket_is_left_out(place: str) -> None:
 )
 def test_schedules(text: str, cron: str) -> None:
     assert backup_settings.CRON_FORM == CRON_FORM
-    assert made(BACKUP_SCHEDULE=text)["BackupSchedule", "orders-local"]["spec"]["cron"] == cron
+    assert translated(BACKUP_SCHEDULE=text)["BackupSchedule", "orders-local"]["spec"]["cron"] == cron
 
 
 @pytest.mark.parametrize("text", ["your-key", "abcdefghijklmnopqrstu", "pass word: ünï"])
 def test_free_text_becomes_a_passphrase(text: str) -> None:
     notes: list[str] = []
-    stored = made(notes, BACKUP_ENCRYPTION_KEY=text)["Secret", "orders-backup-encryption"]["stringData"]["key"]
+    stored = translated(notes, BACKUP_ENCRYPTION_KEY=text)["Secret", "orders-backup-encryption"]["stringData"]["key"]
     key = Kek.parse(stored.encode(), origin="")
     assert isinstance(key, PassphraseKey)
     assert key.text == text
@@ -154,7 +156,7 @@ def test_free_text_becomes_a_passphrase(text: str) -> None:
 
 @pytest.mark.parametrize("text", ["x" * 32, "passphrase:already one"])
 def test_a_valid_key_is_unchanged(text: str) -> None:
-    assert made(BACKUP_ENCRYPTION_KEY=text)["Secret", "orders-backup-encryption"]["stringData"] == {"key": text}
+    assert translated(BACKUP_ENCRYPTION_KEY=text)["Secret", "orders-backup-encryption"]["stringData"] == {"key": text}
 
 
 def test_the_primary_comes_first_and_priorities_are_reversed() -> None:
@@ -165,7 +167,7 @@ def test_the_primary_comes_first_and_priorities_are_reversed() -> None:
         {"id": "d"},
     ]
     notes: list[str] = []
-    (cluster,) = made(notes, from_files=True, REPLICATION_NODES=json.dumps(nodes)).values()
+    (cluster,) = translated(notes, from_files=True, REPLICATION_NODES=json.dumps(nodes)).values()
     assert (cluster["spec"]["instances"], "backup" in cluster["spec"]) == (4, False)
     priorities = {p["instance"]: p["priority"] for p in cluster["spec"]["replication"]["priorities"]}
     assert priorities == {"orders-1": 130, "orders-2": 110, "orders-3": 120}
@@ -175,8 +177,8 @@ def test_the_primary_comes_first_and_priorities_are_reversed() -> None:
 
 def test_replication_that_is_off_or_unsupported() -> None:
     notes: list[str] = []
-    assert made(notes, from_files=True, REPLICATION_MODE="ring", REPLICATION_NODES="[{}]") == {}
-    (cluster,) = made(notes, from_files=True, REPLICATION_ENABLED="false", REPLICATION_NODES="[{}, {}]").values()
+    assert translated(notes, from_files=True, REPLICATION_MODE="ring", REPLICATION_NODES="[{}]") == {}
+    (cluster,) = translated(notes, from_files=True, REPLICATION_ENABLED="false", REPLICATION_NODES="[{}, {}]").values()
     assert (cluster["spec"], len(notes)) == ({"instances": 1}, 2)
 
 
@@ -192,7 +194,7 @@ def test_replication_that_is_off_or_unsupported() -> None:
 )
 def test_every_master_becomes_a_writer_or_a_shard(mode, expected) -> None:
     nodes = json.dumps([*[{"role": "master"}] * 3, {"role": "slave"}])
-    (cluster,) = made([], from_files=True, REPLICATION_MODE=mode, REPLICATION_NODES=nodes).values()
+    (cluster,) = translated([], from_files=True, REPLICATION_MODE=mode, REPLICATION_NODES=nodes).values()
     assert cluster["spec"]["replication"].items() >= expected.items()
 
 
@@ -211,11 +213,11 @@ def test_an_existing_cluster_loses_no_instance_and_sqlite_gets_none() -> None:
 
 def test_a_file_may_have_other_settings_but_no_misspelt_one() -> None:
     notes: list[str] = []
-    assert made(notes, from_files=True, BACKUP_LOCAL="true", BACKUP_DIR="/b") == made()
+    assert translated(notes, from_files=True, BACKUP_LOCAL="true", BACKUP_DIR="/b") == translated()
     assert "BACKUP_DIR" in notes[0]
     for variables, reason in (({"BACKUP_RETENTION_DAY": "365"}, "Unknown"), ({}, "NoSettings")):
         with pytest.raises(Refused) as error:
-            made(from_files=True, **variables)
+            translated(from_files=True, **variables)
         assert error.value.reason == reason
 
 
@@ -237,7 +239,7 @@ AZURE_CONNECTION = f"AccountName=acme;AccountKey={KEY};BlobEndpoint=https://blob
     ],
 )
 def test_an_azure_store(variables: dict[str, str], secret: str | None, endpoint: str | None) -> None:
-    found = made(BACKUP_LOCAL="false", **variables)
+    found = translated(BACKUP_LOCAL="false", **variables)
     (store,) = found["DatabaseCluster", "orders"]["spec"]["backup"]["stores"]
     assert store["azure"].pop("endpoint", None) == endpoint
     if secret is not None:
@@ -258,7 +260,7 @@ def test_an_azure_store(variables: dict[str, str], secret: str | None, endpoint:
 )
 def test_incomplete_or_conflicting_azure_settings(variables: dict[str, str]) -> None:
     with pytest.raises(Refused) as error:
-        made(**variables)
+        translated(**variables)
     assert error.value.reason == "BadValue"
     assert KEY not in str(error.value)
 

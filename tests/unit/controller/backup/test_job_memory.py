@@ -1,4 +1,4 @@
-"""How much memory the Job of a backup may use: what its size needs, or what the cluster's spec asks for."""
+"""A backup Job's memory limit, from the database size and the cluster's spec."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ BACKUP: dict[str, Any] = {
 }
 
 
-def around(size: str, memory: str | None) -> BackupContext:
+def backup_context(size: str, memory: str | None) -> BackupContext:
     backup = {"stores": [{"name": "main", "local": {"size": "1Gi"}}]} | ({"jobMemory": memory} if memory else {})
     spec = {"version": "17", "instances": 1, "image": "i", "storage": {"size": size}, "backup": backup}
     cluster = DatabaseCluster.model_validate(
@@ -43,17 +43,19 @@ def around(size: str, memory: str | None) -> BackupContext:
     [
         ("10Gi", None, None, "256Mi"),
         ("10Gi", "2Gi", None, "2Gi"),
-        ("8Ti", "2Gi", None, "2510Mi"),  # its parts need more
+        ("8Ti", "2Gi", None, "2510Mi"),  # larger upload parts need more memory
         ("8Ti", "4G", None, "4G"),
         ("8Ti", None, "orders-1", "256Mi"),
         ("8Ti", "1Gi", "orders-1", "1Gi"),
     ],
 )
-def test_the_larger_one_counts(size: str, memory: str | None, member: str | None, limit: str) -> None:
-    there = around(size, memory)
-    assert there.cluster is not None
-    assert there.cluster.spec.backup is not None
-    place = StoreLocation(store=there.cluster.spec.backup.stores[0], folder="f", key=None, cluster="orders")
+def test_limit_is_larger_of_computed_and_configured(
+    size: str, memory: str | None, member: str | None, limit: str
+) -> None:
+    context = backup_context(size, memory)
+    assert context.cluster is not None
+    assert context.cluster.spec.backup is not None
+    location = StoreLocation(store=context.cluster.spec.backup.stores[0], folder="f", key=None, cluster="orders")
     env: Any = None  # the image is the cluster's own
     spec = BACKUP["spec"] | {"method": "logical" if member is None else "physical"}
-    assert backup_job(env, BACKUP | {"spec": spec}, there, place, "job", member).memory == limit
+    assert backup_job(env, BACKUP | {"spec": spec}, context, location, "job", member).memory == limit

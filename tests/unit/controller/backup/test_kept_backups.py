@@ -1,4 +1,4 @@
-"""What keeps a backup, WAL or a drill's volume, and for how long: the reconcilers over a namespace that is a dict."""
+"""How long the reconcilers keep backups, WAL and drill volumes, tested on an in-memory namespace."""
 
 from __future__ import annotations
 
@@ -24,20 +24,20 @@ from tests.unit.support.sample_jobs import WISH
     ("phase", "checked", "stays"),
     [("Running", True, True), ("Pending", False, True), ("Complete", True, False), ("Failed", True, False)],
 )
-async def test_a_backup_that_a_restore_reads_stays_with_its_record(phase: str, checked: bool, stays: bool) -> None:
+async def test_backup_in_use_by_restore_is_kept_with_its_resource(phase: str, checked: bool, stays: bool) -> None:
     old = backup(9)
     spec = {"source": {"backup": {"name": "b9"}}, "target": {"cluster": "copy"}}
     status = {"phase": phase} | ({"backupName": old["status"]["backupName"]} if checked else {})
     proven = backup(1)  # the newest that a restore has proven stays anyway
     restores = [make("Restore", "long", spec, status)]
     restores.append(make("Restore", "done", spec, {"phase": "Complete", "backupName": proven["status"]["backupName"]}))
-    there = Namespace(cluster(), schedule(history={"successful": 1}), old, backup(5), proven, backup(0), *restores)
-    await reconcile_schedule(Key("BackupSchedule", "prod", "nightly"), there.env())
-    retain = there.task().retain
+    namespace = Namespace(cluster(), schedule(history={"successful": 1}), old, backup(5), proven, backup(0), *restores)
+    await reconcile_schedule(Key("BackupSchedule", "prod", "nightly"), namespace.env())
+    retain = namespace.task().retain
     assert retain is not None
     assert retain.pinned == (("id9aa",) if stays else ())
-    assert (("Backup", "b9") in there.found) == stays
-    assert ("Backup", "b5") not in there.found
+    assert (("Backup", "b9") in namespace.found) == stays
+    assert ("Backup", "b5") not in namespace.found
 
 
 BY_ID = {"store": {"backupId": "id10aa"}}
@@ -58,65 +58,68 @@ CHOOSING = [{"schedule": {"name": "nightly"}}, {"store": {}}, {"store": {"backup
 async def test_retention_waits_until_a_restore_has_chosen(
     source: Object, status: Object, hours: int, pinned: tuple[str, ...] | None
 ) -> None:
-    """What it reads is known for sure when all of it was read."""
-    made = f"{NOW - timedelta(hours=hours):%Y-%m-%dT%H:%M:%SZ}"
-    restore = make("Restore", "long", {"source": source, "target": {"cluster": "copy"}}, status, creationTimestamp=made)
-    there = Namespace(cluster(), schedule(), backup(10), backup(0), restore)
+    """The Restore's choice is certain only after it has read the whole backup."""
+    created = f"{NOW - timedelta(hours=hours):%Y-%m-%dT%H:%M:%SZ}"
+    restore = make(
+        "Restore", "long", {"source": source, "target": {"cluster": "copy"}}, status, creationTimestamp=created
+    )
+    namespace = Namespace(cluster(), schedule(), backup(10), backup(0), restore)
     key = Key("BackupSchedule", "prod", "nightly")
-    again = await reconcile_schedule(key, there.env())
+    requeue_after = await reconcile_schedule(key, namespace.env())
     if pinned is None:
-        assert not any(kind == "Job" for kind, _ in there.found)
-        said = there.found["BackupSchedule", "nightly"]["status"]["retention"]
-        assert "Restore long" in said["frozen"]
-        assert again is not None
-        assert again <= 60
-        del there.found["Restore", "long"]
-        await reconcile_schedule(key, there.env())
-    retain = there.task().retain
+        assert not any(kind == "Job" for kind, _ in namespace.found)
+        retention = namespace.found["BackupSchedule", "nightly"]["status"]["retention"]
+        assert "Restore long" in retention["frozen"]
+        assert requeue_after is not None
+        assert requeue_after <= 60
+        del namespace.found["Restore", "long"]
+        await reconcile_schedule(key, namespace.env())
+    retain = namespace.task().retain
     assert retain is not None
     assert retain.pinned == (pinned or ())
 
 
-async def test_a_pin_holds_when_the_namespace_came_back_without_its_statuses() -> None:
+async def test_pin_survives_namespace_recreated_without_statuses() -> None:
     """The store is the same, and the record has no id any more: it fails as `Recreated`."""
-    back = [backup(days) for days in (9, 8, 7, 6)]
-    for record in back:
+    recreated = [backup(days) for days in (9, 8, 7, 6)]
+    for record in recreated:
         record["metadata"]["annotations"] = {"matriarch.dev/begun": f"{record['metadata']['name']}/uid-before"}
         record["status"] = {}
-    back[0]["metadata"]["labels"]["matriarch.dev/pinned"] = "true"
-    there = Namespace(cluster(), schedule(history={"failed": 1}), *back, backup(0))
-    await reconcile_cluster_backups(Key("ClusterBackups", "prod", "orders"), there.env())
-    assert there.found["Backup", "b9"]["status"]["error"]["reason"] == "Recreated"
-    there.found = {key: found for key, found in there.found.items() if key[0] != "Job"}  # of who tends the store
-    await reconcile_schedule(Key("BackupSchedule", "prod", "nightly"), there.env())
-    assert [name for kind, name in there.found if kind == "Backup"] == ["b9", "b6", "b0"]
-    retain = there.task().retain
+    recreated[0]["metadata"]["labels"]["matriarch.dev/pinned"] = "true"
+    namespace = Namespace(cluster(), schedule(history={"failed": 1}), *recreated, backup(0))
+    await reconcile_cluster_backups(Key("ClusterBackups", "prod", "orders"), namespace.env())
+    assert namespace.found["Backup", "b9"]["status"]["error"]["reason"] == "Recreated"
+    # remove the store maintenance Job
+    namespace.found = {key: found for key, found in namespace.found.items() if key[0] != "Job"}
+    await reconcile_schedule(Key("BackupSchedule", "prod", "nightly"), namespace.env())
+    assert [name for kind, name in namespace.found if kind == "Backup"] == ["b9", "b6", "b0"]
+    retain = namespace.task().retain
     assert retain is not None
     assert retain.pinned == ("b9",)
 
 
-async def test_wal_waits_for_no_backup_of_the_system_that_a_restore_replaced() -> None:
+async def test_backups_of_replaced_system_do_not_retain_wal() -> None:
     def physical(days_ago: int, lsn: str, **status: str) -> Object:
         return backup(days_ago, where="offsite", physical={"startLsn": lsn}, **status)
 
-    there = Namespace(
+    namespace = Namespace(
         cluster("near", "offsite", walArchive={"store": "near"}),
         backup(3),
         physical(2, "0/1000028", systemIdentifier="7000000000000000000"),
         physical(1, "0/9000028"),
     )
-    around = await gather("prod", "orders", there.env())
-    place = cluster_store_location(around, "near")
-    assert place is not None
-    assert store_maintenance._elsewhere(around, place) == ("0/9000028",)
+    snapshot = await gather("prod", "orders", namespace.env())
+    location = cluster_store_location(snapshot, "near")
+    assert location is not None
+    assert store_maintenance._elsewhere(snapshot, location) == ("0/9000028",)
 
 
 @pytest.mark.parametrize("volume", [True, False])
-async def test_a_job_that_goes_by_its_node_s_clock_is_told_the_operator_s(volume: bool) -> None:
+async def test_retention_job_on_volume_gets_time_from_operator(volume: bool) -> None:
     where: Object = {"store": {"name": "disk", "local": {"claimName": "disk"}}} if volume else {}
-    there = Namespace(cluster(), schedule(), backup(0, **where))
-    await reconcile_schedule(Key("BackupSchedule", "prod", "nightly"), there.env())
-    retain = there.task().retain
+    namespace = Namespace(cluster(), schedule(), backup(0, **where))
+    await reconcile_schedule(Key("BackupSchedule", "prod", "nightly"), namespace.env())
+    retain = namespace.task().retain
     assert retain is not None
     assert retain.asked == ("2026-03-10T02:05:00Z" if volume else None)
 
@@ -137,77 +140,80 @@ async def test_a_job_that_goes_by_its_node_s_clock_is_told_the_operator_s(volume
         ({"days": 7}, None, 0),
     ],
 )
-async def test_a_lock_that_ends_before_retention_does_is_said(
+async def test_object_lock_shorter_than_retention_is_reported(
     retention: Object | None, lock: int | None, kept: int
 ) -> None:
-    of_it = cluster()
+    resource = cluster()
     if lock is not None:
-        of_it["spec"]["backup"]["stores"][0]["s3"]["objectLock"] = {"mode": "Compliance", "days": lock}
-    there = Namespace(of_it, schedule(**({"retention": retention} if retention else {})))
-    await reconcile_schedule(Key("BackupSchedule", "prod", "nightly"), there.env())
-    conditions = there.found["BackupSchedule", "nightly"]["status"]["conditions"]
-    said = "".join(c["message"] for c in conditions if c["type"] == "Advice")
-    assert f"ends after {lock} days, but retention ends after {kept}:" in said if kept else said == ""
+        resource["spec"]["backup"]["stores"][0]["s3"]["objectLock"] = {"mode": "Compliance", "days": lock}
+    namespace = Namespace(resource, schedule(**({"retention": retention} if retention else {})))
+    await reconcile_schedule(Key("BackupSchedule", "prod", "nightly"), namespace.env())
+    conditions = namespace.found["BackupSchedule", "nightly"]["status"]["conditions"]
+    advice = "".join(c["message"] for c in conditions if c["type"] == "Advice")
+    assert f"ends after {lock} days, but retention ends after {kept}:" in advice if kept else advice == ""
 
 
 async def test_a_full_backup_is_needed_for_longer_than_the_increments_on_it() -> None:
-    of_it = cluster()
-    of_it["spec"]["backup"]["stores"][0]["s3"]["objectLock"] = {"mode": "Compliance", "days": 30}
-    there = Namespace(of_it, schedule(method="physical", incremental={"maxIncrements": 13}, retention={"days": 30}))
-    await reconcile_schedule(Key("BackupSchedule", "prod", "nightly"), there.env())
-    conditions = there.found["BackupSchedule", "nightly"]["status"]["conditions"]
+    resource = cluster()
+    resource["spec"]["backup"]["stores"][0]["s3"]["objectLock"] = {"mode": "Compliance", "days": 30}
+    namespace = Namespace(
+        resource, schedule(method="physical", incremental={"maxIncrements": 13}, retention={"days": 30})
+    )
+    await reconcile_schedule(Key("BackupSchedule", "prod", "nightly"), namespace.env())
+    conditions = namespace.found["BackupSchedule", "nightly"]["status"]["conditions"]
     assert "ends after 30 days, but retention ends after 43:" in str(conditions)
 
 
-async def test_a_retention_that_cannot_start_is_said_and_tried_again_and_stops_nothing_else() -> None:
-    there = Namespace(cluster(), schedule(), backup(0))
+async def test_retention_that_cannot_start_is_reported_and_retried() -> None:
+    namespace = Namespace(cluster(), schedule(), backup(0))
     key = Key("BackupSchedule", "prod", "nightly")
-    again = await reconcile_schedule(key, there.env(image_for="16"))
-    status = there.found["BackupSchedule", "nightly"]["status"]
+    requeue_after = await reconcile_schedule(key, namespace.env(image_for="16"))
+    status = namespace.found["BackupSchedule", "nightly"]["status"]
     assert "not 17" in status["retention"]["frozen"]
     assert status["lastSuccess"]
-    assert again is not None
-    assert again <= 60
-    await reconcile_schedule(key, there.env())
-    assert there.task().task == "retain"
-    assert there.found["BackupSchedule", "nightly"]["status"]["retention"] == {"after": "uid-b0"}
+    assert requeue_after is not None
+    assert requeue_after <= 60
+    await reconcile_schedule(key, namespace.env())
+    assert namespace.task().task == "retain"
+    assert namespace.found["BackupSchedule", "nightly"]["status"]["retention"] == {"after": "uid-b0"}
 
 
 @pytest.mark.parametrize(("phase", "pinned"), [("Pending", ("id3aa",)), ("Running", ())])
-async def test_a_retention_that_waits_learns_of_a_pin(phase: str, pinned: tuple[str, ...]) -> None:
-    there = Namespace(cluster(), schedule(), backup(3), backup(0))
+async def test_pending_retention_job_picks_up_new_pin(phase: str, pinned: tuple[str, ...]) -> None:
+    namespace = Namespace(cluster(), schedule(), backup(3), backup(0))
     key = Key("BackupSchedule", "prod", "nightly")
-    await reconcile_schedule(key, there.env())
-    name, waiting = next((name, o) for (kind, name), o in there.found.items() if kind == "Job")
+    await reconcile_schedule(key, namespace.env())
+    name, waiting = next((name, o) for (kind, name), o in namespace.found.items() if kind == "Job")
     waiting["metadata"]["uid"] = "first"
-    made = {"name": "pod", "creationTimestamp": "2026-03-10T02:00:00Z"}
-    there.found["Pod", "pod"] = {"kind": "Pod", "metadata": made, "status": {"phase": phase}}
-    await reconcile_schedule(key, there.env())
-    assert there.found["Job", name] is waiting, "nothing has changed"
-    there.found["Backup", "b3"]["metadata"]["labels"]["matriarch.dev/pinned"] = "true"
-    await reconcile_schedule(key, there.env())
-    retain = there.task().retain
+    metadata = {"name": "pod", "creationTimestamp": "2026-03-10T02:00:00Z"}
+    namespace.found["Pod", "pod"] = {"kind": "Pod", "metadata": metadata, "status": {"phase": phase}}
+    await reconcile_schedule(key, namespace.env())
+    assert namespace.found["Job", name] is waiting, "nothing has changed"
+    namespace.found["Backup", "b3"]["metadata"]["labels"]["matriarch.dev/pinned"] = "true"
+    await reconcile_schedule(key, namespace.env())
+    retain = namespace.task().retain
     assert retain is not None
     assert retain.pinned == pinned
-    there.found["Job", name]["metadata"]["uid"] = "second"
+    namespace.found["Job", name]["metadata"]["uid"] = "second"
     spec = {"source": CHOOSING[0], "target": {"cluster": "copy"}}
-    there.found["Restore", "r"] = make("Restore", "r", spec, creationTimestamp=f"{NOW:%Y-%m-%dT%H:%M:%SZ}")
-    await reconcile_schedule(key, there.env())
-    assert any(kind == "Job" for kind, _ in there.found) == (phase == "Running"), "nor does it begin beside a Restore"
+    namespace.found["Restore", "r"] = make("Restore", "r", spec, creationTimestamp=f"{NOW:%Y-%m-%dT%H:%M:%SZ}")
+    await reconcile_schedule(key, namespace.env())
+    assert any(kind == "Job" for kind, _ in namespace.found) == (phase == "Running"), "a Restore cancels a pending Job"
 
 
-@pytest.mark.parametrize(("storage_class", "stays"), [("fast", 3600), (None, 24 * 3600)])
-async def test_a_drill_s_volume_goes_soon_once_its_result_is_known(storage_class: str | None, stays: int) -> None:
+@pytest.mark.parametrize(("storage_class", "ttl"), [("fast", 3600), (None, 24 * 3600)])
+async def test_drill_volume_expires_early_once_result_is_recorded(storage_class: str | None, ttl: int) -> None:
     volume = DrillVolume(size="5Gi", needed=1, storage_class=storage_class)
     found = schedule(**OFTEN)
     job = drill_job(replace(WISH, name="drill", owner=found), DrillJobTemplate(timeout=600, volume=volume))
     found["status"]["drill"] = {"active": {"backup": "b0", "job": "drill", "startedAt": "2026-03-10T02:00:00Z"}}
-    there = Namespace(cluster(), found, backup(0), job)
-    await reconcile_schedule(Key("BackupSchedule", "prod", "nightly"), there.env())
-    spec = there.found["Job", "drill"]["spec"]
-    assert spec["ttlSecondsAfterFinished"] == 24 * 3600, "a controller that is away must find its result"
-    there.found = {key: o for key, o in there.found.items() if key[0] != "Job" or key[1] == "drill"}  # no retention's
-    there.end_job(Result(ok=True, task="drill", reason=Reason.COMPLETED, message="Done."))
-    await reconcile_schedule(Key("BackupSchedule", "prod", "nightly"), there.env())
-    assert there.found["BackupSchedule", "nightly"]["status"]["lastDrill"]["result"] == "Passed"
-    assert spec["ttlSecondsAfterFinished"] == stays
+    namespace = Namespace(cluster(), found, backup(0), job)
+    await reconcile_schedule(Key("BackupSchedule", "prod", "nightly"), namespace.env())
+    spec = namespace.found["Job", "drill"]["spec"]
+    assert spec["ttlSecondsAfterFinished"] == 24 * 3600, "the result must outlast a controller outage"
+    # remove the retention Job
+    namespace.found = {key: o for key, o in namespace.found.items() if key[0] != "Job" or key[1] == "drill"}
+    namespace.end_job(Result(ok=True, task="drill", reason=Reason.COMPLETED, message="Done."))
+    await reconcile_schedule(Key("BackupSchedule", "prod", "nightly"), namespace.env())
+    assert namespace.found["BackupSchedule", "nightly"]["status"]["lastDrill"]["result"] == "Passed"
+    assert spec["ttlSecondsAfterFinished"] == ttl

@@ -1,4 +1,4 @@
-"""A Backup that has begun and gets no further holds up others for a bounded time; a Restore goes before them."""
+"""A stuck Backup blocks other Backups only for a limited time, and a Restore takes priority over queued ones."""
 
 from __future__ import annotations
 
@@ -24,18 +24,18 @@ def secret(name: str, **data: bytes) -> Object:
 CREDENTIALS = secret("s3", ACCESS_KEY_ID=b"a", SECRET_ACCESS_KEY=b"b")
 
 
-def begun(**status: Any) -> Object:
-    """Its pod has waited since a quarter of an hour ago."""
+def started_backup(**status: Any) -> Object:
+    """Return a Backup whose Pod has been pending for 15 minutes."""
     name = f"backup-2026-03-10T01:50:00.000Z-{'a' * 10}.sql.gz"
-    said = {
+    fields = {
         "phase": "Running",
         "backupName": name,
         "startedAt": "2026-03-10T01:50:00Z",
         "attempt": 1,
         "store": store("near"),
     }
-    said |= {"folder": f"prod/orders-{SYSTEM}", **status}
-    return make("Backup", "first", {"cluster": "orders"}, said, creationTimestamp="2026-03-10T01:50:00Z")
+    fields |= {"folder": f"prod/orders-{SYSTEM}", **status}
+    return make("Backup", "first", {"cluster": "orders"}, fields, creationTimestamp="2026-03-10T01:50:00Z")
 
 
 def queued() -> Object:
@@ -47,18 +47,18 @@ def ready(found: Object) -> Object:
 
 
 @pytest.mark.parametrize(
-    ("there", "reason", "says"),
+    ("existing", "reason", "message"),
     [((CREDENTIALS,), "ImagePullBackOff", "ImagePullBackOff"), ((), "ContainerCreating", "Secret s3 does not exist")],
 )
-async def test_a_pod_that_never_starts_ends_the_backup_and_others_go_on(
-    there: tuple[Object, ...], reason: str, says: str
+async def test_pod_that_never_starts_fails_backup_and_unblocks_queue(
+    existing: tuple[Object, ...], reason: str, message: str
 ) -> None:
-    waits = {"name": CONTAINER, "state": {"waiting": {"reason": reason}}}
+    waiting = {"name": CONTAINER, "state": {"waiting": {"reason": reason}}}
     pod = make(
-        "Pod", "pod", {}, {"phase": "Pending", "containerStatuses": [waits]}, creationTimestamp="2026-03-10T01:50:00Z"
+        "Pod", "pod", {}, {"phase": "Pending", "containerStatuses": [waiting]}, creationTimestamp="2026-03-10T01:50:00Z"
     )
     keyless = cluster(encryption=PLAIN)
-    namespace = Namespace(keyless, begun(), queued(), pod, *there)
+    namespace = Namespace(keyless, started_backup(), queued(), pod, *existing)
     jobs = set[str]()
     for _ in range(12):
         await reconcile_cluster_backups(KEY, namespace.env())
@@ -67,18 +67,18 @@ async def test_a_pod_that_never_starts_ends_the_backup_and_others_go_on(
             break
     first = namespace.found["Backup", "first"]["status"]
     assert (first["phase"], first.get("error", {}).get("reason")) == ("Failed", "NeverStarted")
-    assert says in first["error"]["message"]
+    assert message in first["error"]["message"]
     assert len([name for name in jobs if "uidfirst" in name]) == 3
     await reconcile_cluster_backups(KEY, namespace.env())
     assert ready(namespace.found["Backup", "second"])["reason"] != "Queued"
 
 
 @pytest.mark.parametrize(("phase", "reason"), [("Pending", "RestoreInProgress"), ("Failed", "Starting")])
-async def test_backups_that_follow_each_other_do_not_hold_up_a_restore_for_ever(phase: str, reason: str) -> None:
-    waits = {"type": "Ready", "status": "False", "reason": "BackupInProgress", "message": "Waits for Backup first."}
+async def test_queued_backups_do_not_starve_restore(phase: str, reason: str) -> None:
+    waiting = {"type": "Ready", "status": "False", "reason": "BackupInProgress", "message": "Waits for Backup first."}
     spec = {"source": {"backup": {"name": "b1"}}, "target": {"cluster": "orders"}, "inPlace": {"confirm": "orders"}}
     restore = make(
-        "Restore", "back", spec, {"phase": phase, "conditions": [waits, {"type": "Waiting", "status": "True"}]}
+        "Restore", "back", spec, {"phase": phase, "conditions": [waiting, {"type": "Waiting", "status": "True"}]}
     )
     namespace = Namespace(cluster(encryption=PLAIN), backup(1), queued(), restore, CREDENTIALS)
     await reconcile_cluster_backups(KEY, namespace.env())

@@ -1,4 +1,4 @@
-"""What a Backup's status says once its Job has reported."""
+"""The status of a Backup after its Job has reported."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ def status(report: Result) -> BackupStatus:
     return BackupStatus.model_validate(written)
 
 
-def test_what_a_backup_lacks_reaches_its_status_within_bounds() -> None:
+def test_warnings_reach_status_up_to_a_limit() -> None:
     assert status(REPORT).warnings is None
     assert status(replace(REPORT, warnings=("Tables are not in it.",))).warnings == ["Tables are not in it."]
     many = status(replace(REPORT, warnings=("x" * 5000,) * 50)).warnings

@@ -26,11 +26,11 @@ def pod(image: str, *, ready: bool) -> Object:
     return {"metadata": metadata, "spec": spec, "status": {"conditions": conditions}}
 
 
-def test_the_others_wait_until_a_pod_is_ready_with_it() -> None:
+def test_other_clusters_wait_until_a_pod_is_ready_with_new_image() -> None:
     trials = ImageCanary()
     assert trials.tried_by(TWO, "new", NOW) == ""
     assert trials.begin(ONE, "new", NOW)
-    assert trials.begin(ONE, "new", NOW), "it goes on"
+    assert trials.begin(ONE, "new", NOW), "the canary cluster continues"
     assert trials.tried_by(TWO, "new", NOW) == "prod/orders"
     assert not trials.begin(TWO, "new", NOW)
     assert trials.begin(TWO, "another", NOW)
@@ -51,12 +51,12 @@ def test_a_replica_that_serves_while_it_catches_up_proves_its_image() -> None:
     assert trials.begin(TWO, "new", NOW)
 
 
-def test_one_that_comes_to_no_end_does_not_hold_them_up_for_ever() -> None:
+def test_stuck_canary_times_out() -> None:
     trials = ImageCanary()
     assert trials.begin(ONE, "new", NOW)
     assert not trials.begin(TWO, "new", NOW + LONGEST - timedelta(seconds=1))
     assert trials.begin(TWO, "new", NOW + LONGEST)
-    assert trials.tried_by(ONE, "new", NOW + LONGEST) == "test/orders", "again one alone"
+    assert trials.tried_by(ONE, "new", NOW + LONGEST) == "test/orders", "there is still only one canary"
 
 
 class Kube:
@@ -76,7 +76,7 @@ def cluster(name: str, phase: str = "Ready", **spec: object) -> Object:
 async def begins(
     trials: ImageCanary, key: Key, instances: int, now: datetime, *others: Object, serving: bool = True
 ) -> bool:
-    """Whether it may replace a Pod by one of the operator's new image."""
+    """Return whether the cluster may start replacing Pods with the operator's new image."""
     names = tuple(f"{key.name}-{i}" for i in range(instances))
     blueprint = SimpleNamespace(name=key.name, namespace=key.namespace, image="new", instances=names)
     env: Any = SimpleNamespace(trials=trials, kube=Kube(*others), settings=Settings(postgres_images={"17": "new"}))
@@ -84,12 +84,12 @@ async def begins(
     return await actions._begins(view, env, upgrade=False)
 
 
-async def test_a_single_instance_lets_a_cluster_with_a_replica_begin() -> None:
+async def test_single_instance_defers_to_cluster_with_replica() -> None:
     unfit = (
         cluster("alone", instances=1),
         cluster("older", version=16),
         cluster("own", image="x"),
-        cluster("ill", "QuorumLost"),
+        cluster("unhealthy", "QuorumLost"),
     )
     others = (*unfit, cluster("shop"))
     trials = ImageCanary()
@@ -98,8 +98,8 @@ async def test_a_single_instance_lets_a_cluster_with_a_replica_begin() -> None:
     assert await begins(trials, Key("DatabaseCluster", "prod", "shop"), 3, NOW, *others)
     assert not await begins(trials, TWO, 1, NOW, *others)
     assert await begins(trials, TWO, 1, NOW + LONGEST, *others)
-    assert await begins(ImageCanary(), TWO, 1, NOW, *unfit), "there is none that could"
-    assert await begins(ImageCanary(), TWO, 1, NOW, *others, serving=False), "one that is down has nothing to lose"
+    assert await begins(ImageCanary(), TWO, 1, NOW, *unfit), "no other cluster is eligible"
+    assert await begins(ImageCanary(), TWO, 1, NOW, *others, serving=False), "a cluster that is down risks nothing"
 
 
 async def test_a_cluster_whose_restarts_wait_for_a_window_is_not_chosen() -> None:

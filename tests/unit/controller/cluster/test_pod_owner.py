@@ -24,7 +24,9 @@ OURS = {"kind": "DatabaseCluster", "name": "orders", "uid": "u1", "controller": 
         ("orders-debug", None, False),
     ],
 )
-def test_whose_owner_is_missing(name: str, owners: list[dict[str, Any]] | None, *, due: bool) -> None:
+def test_instance_pods_without_current_owner_are_found(
+    name: str, owners: list[dict[str, Any]] | None, *, due: bool
+) -> None:
     metadata = {"name": name, "ownerReferences": owners}
     cluster = SimpleNamespace(metadata=SimpleNamespace(uid="u1"))
     view = SimpleNamespace(

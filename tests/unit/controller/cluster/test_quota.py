@@ -1,4 +1,4 @@
-"""Whether a quota has room for a Pod that takes another's place: the API server's own words, and the Pod."""
+"""Whether a replacement Pod fits a quota, based on the API server's message and the old Pod."""
 
 from __future__ import annotations
 
@@ -29,11 +29,13 @@ POD: dict[str, Any] = {
         ("requests.cpu=1", "requests.cpu=1", "requests.cpu=1500m", True),
     ],
 )
-def test_the_one_that_goes_makes_room(requested: str, used: str, limited: str, *, fits: bool) -> None:
-    said = f'pods "orders-1" is forbidden: exceeded quota: q, requested: {requested}, used: {used}, limited: {limited}'
-    assert fits_instead(said, POD) is fits
+def test_replaced_pod_frees_its_quota(requested: str, used: str, limited: str, *, fits: bool) -> None:
+    message = (
+        f'pods "orders-1" is forbidden: exceeded quota: q, requested: {requested}, used: {used}, limited: {limited}'
+    )
+    assert fits_instead(message, POD) is fits
 
 
-def test_other_words() -> None:
+def test_other_errors_do_not_fit_but_unparsed_quota_errors_do() -> None:
     assert not fits_instead('pods "orders-1" is forbidden: no PriorityClass with name high was found', POD)
     assert fits_instead("exceeded quota: it is all different now", POD)

@@ -1,4 +1,4 @@
-"""What controller and agents are told of a DatabaseCluster."""
+"""The desired state and agent configuration derived from a DatabaseCluster."""
 
 from __future__ import annotations
 
@@ -19,43 +19,43 @@ from tests.specs.api_manifests import manifest
 
 
 def blueprint(**change: object) -> Blueprint:
-    read = DatabaseCluster.model_validate(manifest("DatabaseCluster", change))
-    return Blueprint(read, fill("orders", read.spec), "image")
+    parsed = DatabaseCluster.model_validate(manifest("DatabaseCluster", change))
+    return Blueprint(parsed, fill("orders", parsed.spec), "image")
 
 
 @pytest.mark.parametrize("length", [9, 256, 3000])
-def test_an_annotation_is_remembered_as_far_as_the_status_has_room(length: int) -> None:
-    """Else the API server would refuse every status from then on."""
-    made = manifest("DatabaseCluster", {}, name="orders")
-    made["metadata"] |= {
+def test_annotation_is_truncated_to_fit_status(length: int) -> None:
+    """Otherwise the API server would refuse every later status update."""
+    resource = manifest("DatabaseCluster", {}, name="orders")
+    resource["metadata"] |= {
         "namespace": "prod",
         "uid": "u",
         "generation": 1,
         "annotations": {names.SWITCHOVER: "x" * length},
     }
-    read = DatabaseCluster.model_validate(made)
-    wish = desired_cluster(Blueprint(read, fill("orders", read.spec), "image"))
-    assert wish.request == "x" * min(length, 256)
-    assert Handled(switchover=wish.request).switchover == wish.request
-    assert wish.takeover is None
+    parsed = DatabaseCluster.model_validate(resource)
+    desired = desired_cluster(Blueprint(parsed, fill("orders", parsed.spec), "image"))
+    assert desired.request == "x" * min(length, 256)
+    assert Handled(switchover=desired.request).switchover == desired.request
+    assert desired.takeover is None
 
 
-def test_an_empty_wish_for_a_restart_is_none() -> None:
-    """No Pod could ever show that it had its restart."""
-    made = manifest("DatabaseCluster", {}, name="orders")
-    made["metadata"]["annotations"] = {names.RESTART: ""}
-    read = DatabaseCluster.model_validate(made)
-    assert desired_cluster(Blueprint(read, fill("orders", read.spec), "image")).restart is None
+def test_empty_restart_annotation_is_ignored() -> None:
+    """A Pod could never record an empty request as handled."""
+    resource = manifest("DatabaseCluster", {}, name="orders")
+    resource["metadata"]["annotations"] = {names.RESTART: ""}
+    parsed = DatabaseCluster.model_validate(resource)
+    assert desired_cluster(Blueprint(parsed, fill("orders", parsed.spec), "image")).restart is None
 
 
 def test_cascading_replicas_replace_no_pod_and_change_nothing_for_others() -> None:
-    asked = blueprint(instances=4, replication={"cascading": [{"instance": "orders-4", "upstream": "orders-2"}]})
-    assert pod_hash(asked, "orders-4") == pod_hash(blueprint(instances=4), "orders-4")
+    cascading = blueprint(instances=4, replication={"cascading": [{"instance": "orders-4", "upstream": "orders-2"}]})
+    assert pod_hash(cascading, "orders-4") == pod_hash(blueprint(instances=4), "orders-4")
     assert "cascading" not in json.loads(config(blueprint(), "orders-1")["data"][KEY])
-    told = ClusterConfig.parse(json.loads(config(asked, "orders-1")["data"][KEY]))
-    assert told.cascading == {"orders-4": "orders-2"}
-    assert told.desired_quorum.nonvoting == desired_cluster(asked).nonvoting == ("orders-4",)
-    assert told.number == 1
+    agent_config = ClusterConfig.parse(json.loads(config(cascading, "orders-1")["data"][KEY]))
+    assert agent_config.cascading == {"orders-4": "orders-2"}
+    assert agent_config.desired_quorum.nonvoting == desired_cluster(cascading).nonvoting == ("orders-4",)
+    assert agent_config.number == 1
 
 
 @pytest.mark.parametrize(("limit", "warns"), [("5GB", False), ("6GB", True), ("-1", True)])

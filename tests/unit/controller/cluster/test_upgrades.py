@@ -1,4 +1,4 @@
-"""Pods that an upgrade of the operator made out of date go in turns, cluster by cluster."""
+"""After an operator upgrade, clusters take turns to replace their outdated Pods."""
 
 from __future__ import annotations
 
@@ -28,12 +28,12 @@ def upgraded(count: int = 3) -> World:
     return w
 
 
-def gone(facts: ClusterSnapshot) -> list[DeletePod]:
+def pod_deletions(facts: ClusterSnapshot) -> list[DeletePod]:
     return [a for a in decide(facts, NOW).actions if isinstance(a, DeletePod)]
 
 
 @pytest.mark.parametrize("others", [{"crowded": True}, {"tried_by": "prod/shop"}])
-def test_it_waits_for_others_and_is_as_its_spec_wants_it(others: dict[str, object]) -> None:
+def test_cluster_stays_ready_while_waiting_for_its_turn(others: dict[str, object]) -> None:
     w = upgraded()
     pooler = Pooler(DEPLOYMENT.name, 1, 1, 1)
     facts = replace(w.facts(), missing=(DEPLOYMENT, Ref("Service", "orders-rw")), poolers=(pooler,))
@@ -42,20 +42,20 @@ def test_it_waits_for_others_and_is_as_its_spec_wants_it(others: dict[str, objec
     assert plan.verdict.standing is Readiness.READY
     assert "waiting for their turn" in plan.verdict.message
     absent = decide(replace(facts, poolers=(), **others), w.now)  # type: ignore[arg-type]
-    assert Apply(DEPLOYMENT) in absent.actions, "one that is not there waits for nobody"
+    assert Apply(DEPLOYMENT) in absent.actions, "a missing Deployment is created immediately"
 
 
-def test_only_what_the_operator_wants_takes_a_turn() -> None:
+def test_only_operator_upgrades_wait_for_a_turn() -> None:
     facts = upgraded().facts()
-    assert [a.upgrade for a in gone(facts)] == [True]
+    assert [a.upgrade for a in pod_deletions(facts)] == [True]
     crowded = replace(facts, crowded=True)
-    assert gone(crowded) == []
-    assert [a.upgrade for a in gone(replace(crowded, generation=2))] == [False], "its spec changed"
+    assert pod_deletions(crowded) == []
+    assert [a.upgrade for a in pod_deletions(replace(crowded, generation=2))] == [False], "its spec changed"
     restart = replace(crowded, desired=replace(facts.desired, restart="now"))
-    assert [a.upgrade for a in gone(restart)] == [False]
+    assert [a.upgrade for a in pod_deletions(restart)] == [False]
 
 
-def test_a_spec_that_was_carried_out_is_no_reason_any_more() -> None:
+def test_completed_rollout_records_its_generation() -> None:
     w = upgraded()
     changed = replace(w.facts(), generation=2)
     assert decide(changed, w.now).memory.current_generation == 0
@@ -72,22 +72,22 @@ def test_a_turn_lasts_until_the_last_pod_is_ready() -> None:
     assert w.settle().memory.updating_since is None
 
 
-def test_so_many_at_once_and_a_stuck_one_not_for_ever() -> None:
+def test_concurrent_upgrades_are_limited_and_stuck_ones_expire() -> None:
     one, two, three = (Key("DatabaseCluster", "prod", name) for name in ("one", "two", "three"))
     upgrades = Upgrades()
     upgrades.seen(one, NOW)
     assert not upgrades.crowded(two, NOW, 2)
     upgrades.begin(two, NOW + timedelta(minutes=1))
     assert upgrades.crowded(three, NOW, 2)
-    assert not upgrades.crowded(one, NOW, 2), "it goes on"
+    assert not upgrades.crowded(one, NOW, 2), "a started upgrade continues"
     assert upgrades.crowded(three, NOW + LONGEST - timedelta(seconds=1), 2)
     assert not upgrades.crowded(three, NOW + LONGEST, 2)
-    assert not upgrades.crowded(one, NOW + LONGEST, 0), "one that took long goes on, too"
+    assert not upgrades.crowded(one, NOW + LONGEST, 0), "a slow upgrade also continues"
     upgrades.seen(two, None)
     assert not upgrades.crowded(three, NOW, 2)
 
 
-def test_how_many_is_a_setting() -> None:
+def test_upgrade_concurrency_is_configurable() -> None:
     images = {"MATRIARCH_POSTGRES_IMAGES": '{"17": "image"}'}
     assert from_environment(images).updates_at_once == 5
     assert from_environment({**images, "MATRIARCH_UPDATES_AT_ONCE": "2"}).updates_at_once == 2

@@ -1,4 +1,4 @@
-"""What was done under an earlier object of the same name is not done again; a copy under another name is."""
+"""A resource recreated under the same name does not run again, but a copy under another name does."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Figures of backups and archive: those that are known, in the format that Prometheus reads."""
+"""Prometheus metrics for backups and the WAL archive."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ STORE = {"name": "offsite", "lost": ["x"], "failures": 2, "wal": {"frozenSince":
 FAILED = {"status": {"phase": "Failed"}}
 
 
-def test_what_is_known_is_said_and_nothing_else() -> None:
+def test_only_known_values_are_exported() -> None:
     assert backup_gauges({}, {}, []) == {"matriarch_backup_failed": 0, "matriarch_backup_running": 0}
     summary = {"lastSuccessAt": "2026-11-25T00:00:10Z", "lastFailureAt": "2026-11-25T00:00:20Z"}
     found = backup_gauges(
@@ -40,29 +40,27 @@ def test_what_is_known_is_said_and_nothing_else() -> None:
     assert text.count("# TYPE matriarch_backup_failed gauge") == 1
 
 
-def test_stores_that_were_looked_at() -> None:
+def test_store_metrics_appear_after_maintenance() -> None:
     assert not any("store" in name or "expiry" in name for name in backup_gauges({}, {}, [], now=NOW))
-    well = {"name": "main", "wal": {"step": "Nothing"}}
-    found = backup_gauges({}, {"stores": [well]}, [], now=NOW)
+    healthy = {"name": "main", "wal": {"step": "Nothing"}}
+    found = backup_gauges({}, {"stores": [healthy]}, [], now=NOW)
     assert (found["matriarch_backup_store_lost"], found["matriarch_wal_expiry_frozen_seconds"]) == (0, 0)
-    found = backup_gauges({}, {"stores": [well, STORE]}, [], now=NOW)
+    found = backup_gauges({}, {"stores": [healthy, STORE]}, [], now=NOW)
     assert found["matriarch_backup_store_lost"] == 1
     assert found["matriarch_backup_store_look_failures"] == 2
     assert found["matriarch_wal_expiry_frozen_seconds"] == 12 * 3600
 
 
-def test_a_gap_that_no_backup_is_from_after() -> None:
+def test_gap_counts_until_later_backup_closes_it() -> None:
     gap = {"since": "2026-11-25T00:00:00Z", "lacking": "000000010000000000000007 is missing."}
-    for gaps, open_ones in (([], 0), ([gap | {"until": "2026-11-25T01:00:00Z"}], 0), ([gap], 1)):
+    for gaps, open_gaps in (([], 0), ([gap | {"until": "2026-11-25T01:00:00Z"}], 0), ([gap], 1)):
         found = backup_gauges({}, {"stores": [{"name": "main", "wal": {"gaps": gaps}}]}, [], now=NOW)
-        assert found["matriarch_wal_archive_gap"] == open_ones
-    for nobody_knows in ({}, {"gapsUnknown": "There is no good physical backup."}):
-        assert "matriarch_wal_archive_gap" not in backup_gauges(
-            {}, {"stores": [{"name": "main", "wal": nobody_knows}]}, []
-        )
+        assert found["matriarch_wal_archive_gap"] == open_gaps
+    for unknown in ({}, {"gapsUnknown": "There is no good physical backup."}):
+        assert "matriarch_wal_archive_gap" not in backup_gauges({}, {"stores": [{"name": "main", "wal": unknown}]}, [])
 
 
-def test_an_archiver_that_says_nothing_is_failing() -> None:
+def test_unknown_archiver_state_counts_as_failing() -> None:
     unknown = {"conditions": [{"type": "ArchivingWal", "status": "Unknown", "reason": "NotStarted"}]}
     assert backup_gauges(unknown, {}, [])["matriarch_wal_archive_failing"] == 1
 
@@ -79,11 +77,11 @@ def test_an_archiver_that_says_nothing_is_failing() -> None:
         ("Unknown", "NotConfigured", None),
     ],
 )
-def test_backups_that_nobody_asked_for_raise_no_alert(status: str, reason: str, unhealthy: int | None) -> None:
+def test_unconfigured_backups_raise_no_alert(status: str, reason: str, unhealthy: int | None) -> None:
     assert backup_gauges({}, {}, [], (status, reason)).get("matriarch_backup_unhealthy") == unhealthy
 
 
-def test_the_instance_that_summarizes_worst_counts() -> None:
+def test_summary_lag_is_maximum_of_instances() -> None:
     instances = [{"name": "orders-1", "summariesBehindBytes": 5}, {"name": "orders-2", "summariesBehindBytes": 70}]
     found = backup_gauges({"instanceStatuses": [*instances, {"name": "orders-3"}]}, {}, [])
     assert found["matriarch_wal_summaries_behind_bytes"] == 70

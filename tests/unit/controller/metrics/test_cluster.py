@@ -1,4 +1,4 @@
-"""What /metrics says of each DatabaseCluster, and that it ends with the cluster."""
+"""The metrics of each DatabaseCluster, and their removal when it is deleted."""
 
 from __future__ import annotations
 
@@ -41,11 +41,11 @@ def seen(monkeypatch: pytest.MonkeyPatch) -> dict[tuple[str, str], Any]:
     return METRICS.seen
 
 
-async def show(body: dict[str, Any], kind: str = "MODIFIED") -> None:
+async def send_event(body: dict[str, Any], kind: str = "MODIFIED") -> None:
     await EventHandlers(lambda key, seconds: None, ["DatabaseCluster"], ("", ""))._resource({"type": kind}, body)
 
 
-def test_conditions_and_figures_of_a_cluster() -> None:
+def test_conditions_and_gauges_are_exported() -> None:
     text = Metrics(seen={ORDERS: cluster_gauges(cluster())}).text({}, {})
     orders = {"namespace": "prod", "cluster": "orders"}
     serves = samples(text, **orders, type="Available", status="True", reason="PrimaryServes")
@@ -90,11 +90,11 @@ def test_counters_keep_their_names_and_have_no_created_series() -> None:
     ],
     ids=["not seen yet", "refused", "no replica yet", "lost", "promoted or restored", "without a Lease"],
 )
-def test_a_cluster_is_new_until_it_lets_clients_in(resource: dict[str, Any], *, new: bool) -> None:
+def test_cluster_is_new_until_first_available(resource: dict[str, Any], *, new: bool) -> None:
     assert cluster_gauges(resource).gauges["matriarch_cluster_new"] == new
 
 
-def test_the_lag_is_that_of_the_worst_replica_but_those_that_are_late_on_purpose() -> None:
+def test_lag_is_maximum_of_replicas_that_are_not_delayed() -> None:
     resource = cluster()
     name = "matriarch_cluster_replica_lag_seconds"
     assert name not in cluster_gauges(resource).gauges
@@ -108,41 +108,41 @@ def test_the_lag_is_that_of_the_worst_replica_but_those_that_are_late_on_purpose
     assert cluster_gauges(resource).gauges[name] == 900
 
 
-async def test_the_watch_alone_brings_and_ends_figures(seen: dict[tuple[str, str], Any]) -> None:
-    await show(cluster())
+async def test_watch_events_add_and_remove_metrics(seen: dict[tuple[str, str], Any]) -> None:
+    await send_event(cluster())
     assert seen == {ORDERS: cluster_gauges(cluster())}
-    await show(cluster(("False", "FailingOver")))
+    await send_event(cluster(("False", "FailingOver")))
     assert seen == {ORDERS: cluster_gauges(cluster(("False", "FailingOver")))}
-    await show(cluster(), "DELETED")
+    await send_event(cluster(), "DELETED")
     assert not seen
-    await show(cluster())
+    await send_event(cluster())
     deleted = cluster()
     deleted["metadata"]["deletionTimestamp"] = "2026-11-25T00:00:00Z"
-    await show(deleted)
+    await send_event(deleted)
     assert not seen
 
 
-async def test_a_deletion_that_the_watch_missed_is_made_up_for(
+async def test_resync_removes_metrics_after_missed_deletion(
     seen: dict[tuple[str, str], Any], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """And a cluster that came while the list was on its way stays."""
+    """A cluster created during the list request keeps its metrics."""
     monkeypatch.setitem(RECONCILERS, "DatabaseCluster", cast(Any, None))
     seen |= {ORDERS: cluster_gauges(cluster()), ("prod", "again"): cluster_gauges(cluster())}
 
-    async def nothing(kind: str, *_: object, **__: object) -> list[object]:
+    async def list_nothing(kind: str, *_: object, **__: object) -> list[object]:
         if kind == "DatabaseCluster":
             seen["prod", "again"], seen["prod", "new"] = cluster_gauges(cluster()), cluster_gauges(cluster())
         return []
 
     settings = SimpleNamespace(watch_namespace="", resync=60.0)
-    env = SimpleNamespace(kube=SimpleNamespace(list=nothing), settings=settings, queue=WorkQueue())
+    env = SimpleNamespace(kube=SimpleNamespace(list=list_nothing), settings=settings, queue=WorkQueue())
     task = asyncio.create_task(resync(cast(Env, env)))
     await asyncio.sleep(0.05)
     task.cancel()
     assert set(seen) == {("prod", "again"), ("prod", "new")}
 
 
-def test_no_name_can_end_a_line_of_the_figures() -> None:
+def test_label_values_are_escaped() -> None:
     text = Metrics().text({}, {Key("Restore", "prod", 'x"\n\\'): 1})
     assert samples(text, kind="Restore", namespace="prod", name='x"\n\\') == {"matriarch_reconcile_failing_seconds": 1}
 

@@ -1,4 +1,4 @@
-"""Whether a Restore that a cluster waits for may still come, and what the cluster is until then."""
+"""Whether the Restore that a cluster waits for can still finish, and the cluster's deletion policy until then."""
 
 from __future__ import annotations
 
@@ -16,8 +16,8 @@ from matriarch.decide.ha.lease import LeaseState
 from matriarch.decide.ha.member import Member
 from tests.support.blueprints import blueprint
 
-LED = LeaseState(5, Member("orders-1", "a" * 12), "orders-1", mode="alone", system_identifier="7")
-SUSPENDED = lease_changes.suspended(LED, "r1")
+RUNNING = LeaseState(5, Member("orders-1", "a" * 12), "orders-1", mode="alone", system_identifier="7")
+SUSPENDED = lease_changes.suspended(RUNNING, "r1")
 HELD = lease_changes.initial("orders-1", "r1")
 
 
@@ -26,8 +26,8 @@ def restore(uid: str = "r1", phase: str = "Running", **meta: str) -> dict[str, A
 
 
 def view(lease: LeaseState | None, *existing: Ref) -> ClusterView:
-    wish = SimpleNamespace(restore="r1", restore_name="back")
-    facts = SimpleNamespace(desired=wish, memory=SimpleNamespace(system_identifier=""))
+    desired = SimpleNamespace(restore="r1", restore_name="back")
+    facts = SimpleNamespace(desired=desired, memory=SimpleNamespace(system_identifier=""))
     b = blueprint()
     b = replace(b, defaults=replace(b.defaults, deletion_policy="Retain"))
     made = ClusterView({}, None, b, facts, {}, {ref: {} for ref in existing})  # type: ignore[arg-type]
@@ -47,7 +47,7 @@ def env(*found: dict[str, Any]) -> Any:
 
 
 @pytest.mark.parametrize(
-    ("found", "says"),
+    ("found", "expected"),
     [
         ((restore(),), ""),
         ((), "was deleted"),
@@ -57,15 +57,15 @@ def env(*found: dict[str, Any]) -> Any:
         ((restore(phase="Complete"),), "Restore back has ended (Complete)"),
     ],
 )
-async def test_a_restore_in_place(found: tuple[dict[str, Any], ...], says: str) -> None:
+async def test_hold_of_restore_in_place_retains_volumes(found: tuple[dict[str, Any], ...], expected: str) -> None:
     seen = view(SUSPENDED)
-    said = await check_restore_hold(seen, env(*found))
-    assert said == "" if not says else says in said
-    assert seen.blueprint.defaults.deletion_policy == "Retain", "this data is somebody's"
+    message = await check_restore_hold(seen, env(*found))
+    assert message == "" if not expected else expected in message
+    assert seen.blueprint.defaults.deletion_policy == "Retain", "the volumes hold user data"
 
 
 @pytest.mark.parametrize(
-    ("found", "says"),
+    ("found", "expected"),
     [
         ((restore(),), ""),
         ((), "no longer exists"),
@@ -75,32 +75,32 @@ async def test_a_restore_in_place(found: tuple[dict[str, Any], ...], says: str) 
     ],
 )
 @pytest.mark.parametrize("lease", [HELD, None], ids=["held by the Lease", "before there is a Lease"])
-async def test_a_restore_into_a_new_cluster(
-    lease: LeaseState | None, found: tuple[dict[str, Any], ...], says: str
+async def test_hold_of_restore_into_new_cluster_makes_volumes_deletable(
+    lease: LeaseState | None, found: tuple[dict[str, Any], ...], expected: str
 ) -> None:
     seen = view(lease)
-    said = await check_restore_hold(seen, env(*found))
-    assert said == "" if not says else says in said
-    assert seen.blueprint.defaults.deletion_policy == "Delete", "it was never anybody's data"
+    message = await check_restore_hold(seen, env(*found))
+    assert message == "" if not expected else expected in message
+    assert seen.blueprint.defaults.deletion_policy == "Delete", "the volumes were never in use"
 
 
 @pytest.mark.parametrize(
     "seen",
     [
-        pytest.param(view(LED), id="it leads"),
+        pytest.param(view(RUNNING), id="has a primary"),
         pytest.param(
             view(None, Ref("PersistentVolumeClaim", "orders-1")), id="its Lease is lost, and there is a volume"
         ),
     ],
 )
-async def test_a_cluster_that_began_keeps_what_it_has(seen: ClusterView) -> None:
+async def test_started_cluster_is_not_held_and_retains_volumes(seen: ClusterView) -> None:
     assert await check_restore_hold(seen, env()) == ""
     assert seen.blueprint.defaults.deletion_policy == "Retain"
 
 
-def test_the_instances_that_are_there() -> None:
+def test_existing_instances_come_from_pods_and_claims() -> None:
     seen = view(
-        LED,
+        RUNNING,
         Ref("Pod", "orders-1"),
         Ref("PersistentVolumeClaim", "orders-4"),
         Ref("Pod", "orders-backup-1-x"),

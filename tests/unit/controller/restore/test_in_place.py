@@ -1,4 +1,4 @@
-"""Which steps a Restore goes by, when it began under a version that had others."""
+"""The steps of a Restore that began under an operator version with different steps."""
 
 from __future__ import annotations
 
@@ -25,22 +25,22 @@ def restore(*steps: tuple[str, str]) -> Restore:
     )
 
 
-def test_what_was_added_since_counts_as_done_once_it_was_checked() -> None:
-    begun = steps_of(
+def test_newer_steps_are_skipped_if_check_is_already_done() -> None:
+    states = steps_of(
         restore(("check", "done"), ("verify", "running"), *((s, "pending") for s in EARLIER[2:])), Mode.IN_PLACE
     )
-    left = [s for s in STEPS[Mode.IN_PLACE] if begun.get(s) is not StepState.DONE]
-    assert left == [RestoreStep.VERIFY, RestoreStep.SAFETY, RestoreStep.RESTORE]
+    remaining = [s for s in STEPS[Mode.IN_PLACE] if states.get(s) is not StepState.DONE]
+    assert remaining == [RestoreStep.VERIFY, RestoreStep.SAFETY, RestoreStep.RESTORE]
 
 
 @pytest.mark.parametrize("steps", [(), (("check", "running"), ("verify", "pending"))])
-def test_before_that_all_steps_are_gone_through(steps: tuple[tuple[str, str], ...]) -> None:
-    """Which they are is known only then."""
-    begun = steps_of(restore(*steps), Mode.IN_PLACE)
-    assert [s for s in STEPS[Mode.IN_PLACE] if begun.get(s) is not StepState.DONE] == list(STEPS[Mode.IN_PLACE])
+def test_all_steps_run_if_check_is_not_done(steps: tuple[tuple[str, str], ...]) -> None:
+    """The list of steps is fixed only by the check."""
+    states = steps_of(restore(*steps), Mode.IN_PLACE)
+    assert [s for s in STEPS[Mode.IN_PLACE] if states.get(s) is not StepState.DONE] == list(STEPS[Mode.IN_PLACE])
 
 
-def test_of_this_version_nothing_is_skipped() -> None:
+def test_restore_of_current_version_skips_no_step() -> None:
     names = [str(s) for s in STEPS[Mode.REPLACE]]
-    begun = steps_of(restore((names[0], "done"), *((n, "pending") for n in names[1:])), Mode.REPLACE)
-    assert [s for s in STEPS[Mode.REPLACE] if begun.get(s) is not StepState.DONE] == list(STEPS[Mode.REPLACE])[1:]
+    states = steps_of(restore((names[0], "done"), *((n, "pending") for n in names[1:])), Mode.REPLACE)
+    assert [s for s in STEPS[Mode.REPLACE] if states.get(s) is not StepState.DONE] == list(STEPS[Mode.REPLACE])[1:]

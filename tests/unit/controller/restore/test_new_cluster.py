@@ -1,4 +1,4 @@
-"""The DatabaseCluster that a Restore makes: like the source, with what is wanted otherwise, and always acceptable."""
+"""A Restore creates a valid DatabaseCluster from the source's spec and the overrides."""
 
 from __future__ import annotations
 
@@ -41,12 +41,12 @@ def cluster(**spec: Any) -> DatabaseCluster:
     return DatabaseCluster.model_validate({"metadata": {"name": "orders"}, "spec": {**SOURCE, **spec}})
 
 
-def test_it_is_like_the_source_without_the_source_s_life() -> None:
-    made = new_cluster_manifest(restore(), cluster(), CHECKED)
-    wanted = {k: v for k, v in SOURCE.items() if k not in ("primary", "replication")}
-    assert {k: v for k, v in made["spec"].items() if k != "replication"} == wanted
-    assert made["spec"]["replication"]["sync"] == {"number": 2, "durability": "required"}
-    assert made["metadata"]["annotations"][RESTORED_BY] == "u1"
+def test_spec_is_copied_without_choice_of_primary() -> None:
+    manifest = new_cluster_manifest(restore(), cluster(), CHECKED)
+    expected = {k: v for k, v in SOURCE.items() if k not in ("primary", "replication")}
+    assert {k: v for k, v in manifest["spec"].items() if k != "replication"} == expected
+    assert manifest["spec"]["replication"]["sync"] == {"number": 2, "durability": "required"}
+    assert manifest["metadata"]["annotations"][RESTORED_BY] == "u1"
 
 
 def test_the_pg_hba_rules_are_copied_but_the_certificate_is_not() -> None:
@@ -55,39 +55,39 @@ def test_the_pg_hba_rules_are_copied_but_the_certificate_is_not() -> None:
     assert (spec["pgHba"], spec.get("tls")) == (["host all all all reject"], None)
 
 
-def test_priorities_name_the_new_cluster_s_instances() -> None:
-    made = new_cluster_manifest(restore(), cluster(), CHECKED)
-    assert [p["instance"] for p in made["spec"]["replication"]["priorities"]] == ["again-1", "again-3"]
+def test_priorities_are_renamed_for_new_cluster() -> None:
+    manifest = new_cluster_manifest(restore(), cluster(), CHECKED)
+    assert [p["instance"] for p in manifest["spec"]["replication"]["priorities"]] == ["again-1", "again-3"]
 
 
 def test_overrides_win_field_by_field() -> None:
-    made = new_cluster_manifest(
+    manifest = new_cluster_manifest(
         restore(instances=1, storage={"size": "20Gi"}, parameters={"work_mem": "8MB"}), cluster(), CHECKED
     )["spec"]
-    assert made["instances"] == 1
-    assert made["storage"] == {"size": "20Gi", "storageClassName": "fast"}
-    assert made["parameters"] == {"work_mem": "8MB", "max_connections": "200"}
-    assert "number" not in made.get("replication", {}).get("sync", {}), "a rule for three instances"
+    assert manifest["instances"] == 1
+    assert manifest["storage"] == {"size": "20Gi", "storageClassName": "fast"}
+    assert manifest["parameters"] == {"work_mem": "8MB", "max_connections": "200"}
+    assert "number" not in manifest.get("replication", {}).get("sync", {}), "a rule for three instances"
 
 
-def test_registry_secrets_are_the_source_s_or_others() -> None:
+def test_pull_secrets_come_from_source_or_overrides() -> None:
     source = [{"name": "old"}]
     new = [{"name": "new"}]
     assert (
         new_cluster_manifest(restore(), cluster(imagePullSecrets=source), CHECKED)["spec"]["imagePullSecrets"] == source
     )
-    made = new_cluster_manifest(restore(imagePullSecrets=new), cluster(imagePullSecrets=source), CHECKED)
-    assert made["spec"]["imagePullSecrets"] == new
+    manifest = new_cluster_manifest(restore(imagePullSecrets=new), cluster(imagePullSecrets=source), CHECKED)
+    assert manifest["spec"]["imagePullSecrets"] == new
     assert new_cluster_manifest(restore(imagePullSecrets=new), None, CHECKED)["spec"]["imagePullSecrets"] == new
 
 
-def test_the_role_of_its_accounts_can_be_given_where_the_source_is_gone() -> None:
+def test_service_account_annotations_can_be_set_without_source() -> None:
     role = {"eks.amazonaws.com/role-arn": "arn:aws:iam::1:role/backups"}
-    made = new_cluster_manifest(restore(serviceAccountAnnotations=role), None, CHECKED)
-    assert made["spec"]["serviceAccountAnnotations"] == role
+    manifest = new_cluster_manifest(restore(serviceAccountAnnotations=role), None, CHECKED)
+    assert manifest["spec"]["serviceAccountAnnotations"] == role
 
 
-def test_without_the_source_the_backup_says_what_is_needed() -> None:
+def test_spec_is_derived_from_backup_without_source() -> None:
     assert new_cluster_manifest(restore(), None, CHECKED)["spec"] == {
         "version": "17",
         "instances": 1,
@@ -96,15 +96,15 @@ def test_without_the_source_the_backup_says_what_is_needed() -> None:
     }
 
 
-def test_the_application_s_database_can_be_named() -> None:
+def test_application_database_can_be_overridden() -> None:
     named = restore(bootstrap={"database": "orders"})
     for source in (cluster(), None):
-        made = new_cluster_manifest(named, source, CHECKED)
-        assert made["spec"]["bootstrap"] == {"database": "orders", "owner": "keeper"}
+        manifest = new_cluster_manifest(named, source, CHECKED)
+        assert manifest["spec"]["bootstrap"] == {"database": "orders", "owner": "keeper"}
 
 
 @pytest.mark.parametrize(
-    ("database", "owner", "left", "says"),
+    ("database", "owner", "remaining", "message"),
     [
         ("shop", "keeper", {"database": "shop", "owner": "keeper"}, ""),
         ("orders 2024", "keeper", {"owner": "keeper"}, "the database 'orders 2024': the Secret again-app uses"),
@@ -113,23 +113,23 @@ def test_the_application_s_database_can_be_named() -> None:
         (None, None, None, "the backup does not name the application's database and owner: the Secret"),
     ],
 )
-def test_names_that_no_cluster_can_have_are_left_out_and_told(
-    database: str | None, owner: str | None, left: dict[str, str] | None, says: str
+def test_invalid_names_are_omitted_with_warning(
+    database: str | None, owner: str | None, remaining: dict[str, str] | None, message: str
 ) -> None:
     checked = CHECKED.model_copy(update={"database": database, "owner": owner})
-    assert new_cluster_manifest(restore(), None, checked)["spec"].get("bootstrap") == left
-    said = bootstrap_warning(restore(), checked)
-    assert says in said
-    assert bool(said) == bool(says)
+    assert new_cluster_manifest(restore(), None, checked)["spec"].get("bootstrap") == remaining
+    warning = bootstrap_warning(restore(), checked)
+    assert message in warning
+    assert bool(warning) == bool(message)
     assert bootstrap_warning(restore(bootstrap={"database": "a", "owner": "b"}), checked) == ""
 
 
-def test_a_source_from_before_its_names_were_refused() -> None:
+def test_invalid_name_in_older_source_is_omitted() -> None:
     source = cluster(bootstrap={"database": "postgres", "owner": "keeper"})
     assert new_cluster_manifest(restore(), source, CHECKED)["spec"]["bootstrap"] == {"owner": "keeper"}
 
 
-def test_a_backup_that_does_not_say_its_version_is_refused() -> None:
+def test_backup_without_version_is_refused() -> None:
     with pytest.raises(Refused, match="does not record its PostgreSQL version"):
         new_cluster_manifest(restore(), None, CheckedBackup())
 
@@ -140,7 +140,7 @@ def test_a_backup_that_does_not_say_its_version_is_refused() -> None:
     st.none() | st.integers(1, 8),
     st.none() | st.sampled_from(["required", "preferred"]),
 )
-def test_whatever_is_overridden_the_result_keeps_the_rules(
+def test_result_is_valid_for_any_instance_count(
     before: int, after: int, number: int | None, durability: str | None
 ) -> None:
     replication: dict[str, Any] = {"priorities": [{"instance": f"orders-{before}", "priority": 7}]}
@@ -150,8 +150,8 @@ def test_whatever_is_overridden_the_result_keeps_the_rules(
         replication.setdefault("sync", {})["durability"] = durability
     source = cluster(instances=before, replication=replication, primary=None)
     assert refusals(source) == []
-    made = new_cluster_manifest(restore(instances=after), source, CHECKED)
-    assert refusals(DatabaseCluster.model_validate(made)) == []
+    manifest = new_cluster_manifest(restore(instances=after), source, CHECKED)
+    assert refusals(DatabaseCluster.model_validate(manifest)) == []
 
 
 @pytest.mark.parametrize(
@@ -197,6 +197,6 @@ def test_the_new_cluster_gets_the_retention_of_the_overrides(retention: dict[str
     if "shipping" in retention:
         status = request.status.model_copy(update={"backup_name": "backup-2026-03-01T02-00-00-k3vq7m2xw4.db.gz.enc"})
         request = request.model_copy(update={"status": status})
-    made = new_cluster_manifest(request, None, CHECKED)
-    assert made["spec"]["backup"] == backup
-    assert refusals(DatabaseCluster.model_validate(made)) == []
+    manifest = new_cluster_manifest(request, None, CHECKED)
+    assert manifest["spec"]["backup"] == backup
+    assert refusals(DatabaseCluster.model_validate(manifest)) == []

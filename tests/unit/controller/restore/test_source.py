@@ -1,4 +1,4 @@
-"""What a Restore's source is: how much room it needs, and where it lies when that was not said."""
+"""Resolving a Restore's source: the backup, its location and the space that it needs."""
 
 from __future__ import annotations
 
@@ -43,7 +43,7 @@ def backup(physical: dict[str, Any]) -> dict[str, Any]:
     ("physical", "size"),
     [({"type": "incremental", "parent": "p", "wholeBytes": 300 * GIB}, 300 * GIB), ({"pages": "passed"}, 2 * GIB)],
 )
-async def test_an_incremental_backup_needs_room_for_what_it_inherits(physical: dict[str, Any], size: int) -> None:
+async def test_size_of_incremental_backup_includes_inherited_data(physical: dict[str, Any], size: int) -> None:
     found = backup(physical)
 
     async def get(kind: str, *_: str) -> dict[str, Any] | None:
@@ -61,10 +61,10 @@ async def test_an_incremental_backup_needs_room_for_what_it_inherits(physical: d
     ("schedule", "chosen", "taken"),
     [("prod", None, "old"), ("staging", None, "new"), ("prod", "new", "new"), (None, None, None), ("shop", None, None)],
 )
-async def test_a_schedule_is_that_of_the_cluster_it_names_now(
+async def test_schedule_selects_backups_of_its_current_cluster(
     schedule: str | None, chosen: str | None, taken: str | None
 ) -> None:
-    """It was another one's, and the Backups of that time keep its label. What a check has chosen stays."""
+    """Backups of the schedule's previous cluster keep its label. A backup that was already chosen stays chosen."""
     backups = {}
     for day, (name, cluster) in enumerate((("old", "prod"), ("new", "staging")), 1):
         backups[name] = backup({"pages": "passed"}) | {"metadata": {"name": name}}
@@ -89,7 +89,7 @@ async def test_a_schedule_is_that_of_the_cluster_it_names_now(
         assert source.verdict.reason == "MissingBackup"
 
 
-async def test_a_schedule_that_is_not_there_is_told_so() -> None:
+async def test_missing_schedule_is_reported() -> None:
     async def get(*_: str) -> None:
         return None
 
@@ -110,14 +110,14 @@ async def test_a_schedule_that_is_not_there_is_told_so() -> None:
         pytest.param("7", {"to": "latest"}, None, id="its own"),
         pytest.param("8", {"to": "latest"}, "DataReplaced", id="replaced since, and not backed up yet"),
         pytest.param("9", {"to": "latest"}, None, id="lost, and made again since"),
-        pytest.param("8", {"time": "2026-03-02T02:00:00Z"}, None, id="a moment is asked for"),
+        pytest.param("8", {"time": "2026-03-02T02:00:00Z"}, None, id="time target"),
         pytest.param("8", {"lsn": "0/9000000"}, "DataReplaced", id="an LSN that both have"),
         pytest.param("8", {"xid": "900"}, "DataReplaced", id="a transaction number that both have"),
         pytest.param("8", None, None, id="the backup itself"),
         pytest.param(None, {"to": "latest"}, None, id="the cluster is gone"),
     ],
 )
-async def test_what_a_restore_in_place_replaced_is_not_the_newest(
+async def test_backup_of_replaced_data_is_refused_for_ambiguous_targets(
     system: str | None, target: dict[str, str] | None, reason: str | None
 ) -> None:
     made = backup({"pages": "passed"})
@@ -134,24 +134,24 @@ async def test_what_a_restore_in_place_replaced_is_not_the_newest(
     async def listed(*_: Any) -> list[dict[str, Any]]:
         return [made]
 
-    wanted = {"source": {"schedule": {"name": "nightly"}}, "target": {"cluster": "again"}, "recoveryTarget": target}
-    restore = Restore.model_validate({"metadata": {"name": "r", "namespace": "prod"}, "spec": wanted})
+    requested = {"source": {"schedule": {"name": "nightly"}}, "target": {"cluster": "again"}, "recoveryTarget": target}
+    restore = Restore.model_validate({"metadata": {"name": "r", "namespace": "prod"}, "spec": requested})
     env: Any = SimpleNamespace(kube=SimpleNamespace(get=get, list=listed))
     verdict = (await source_of(restore, env)).verdict
     assert (verdict.reason if verdict is not None else None) == reason
 
 
 @pytest.mark.parametrize(
-    ("wanted", "retention", "waits"),
+    ("requested", "retention", "waits"),
     [
         pytest.param("old", {"after": "new"}, True, id="it may be deleted now"),
         pytest.param("old", {"after": "new", "finishedAt": "2026-03-02T03:00:00Z"}, False, id="it stayed"),
-        pytest.param("new", {"after": "new"}, False, id="the newest never goes"),
+        pytest.param("new", {"after": "new"}, False, id="the newest is never deleted"),
         pytest.param("old", None, False, id="nothing was ever deleted"),
     ],
 )
-async def test_a_backup_that_retention_may_be_deleting_is_not_counted_on(
-    wanted: str, retention: dict[str, str] | None, *, waits: bool
+async def test_restore_waits_while_retention_may_delete_its_backup(
+    requested: str, retention: dict[str, str] | None, *, waits: bool
 ) -> None:
     backups = []
     for day, name in enumerate(("old", "new"), 1):
@@ -168,15 +168,15 @@ async def test_a_backup_that_retention_may_be_deleting_is_not_counted_on(
         return backups
 
     env: Any = SimpleNamespace(kube=SimpleNamespace(get=get, list=listed))
-    verdict = await wait_for_retention(RestoreSourceState(backup=wanted), "prod", env)
+    verdict = await wait_for_retention(RestoreSourceState(backup=requested), "prod", env)
     assert (verdict is not None and verdict.reason == "RetentionInProgress") == waits
 
 
 async def check(store: Path) -> Result:
-    """The Job that looks at the newest backup, told of nothing but the store."""
+    """Run the Job that verifies the newest backup, given only the store."""
     cluster = ClusterIdentity(namespace="prod", name="again", uid="")
-    told = StoreSpec(local=LocalStore(path=str(store)))
-    return await Job(JobSpec(task="verify", cluster=cluster, store=told, verify=VerifyTask())).run()
+    store_spec = StoreSpec(local=LocalStore(path=str(store)))
+    return await Job(JobSpec(task="verify", cluster=cluster, store=store_spec, verify=VerifyTask())).run()
 
 
 def cluster_in(store: Path, folder: str) -> LocalDirectory:
@@ -186,7 +186,7 @@ def cluster_in(store: Path, folder: str) -> LocalDirectory:
     return made
 
 
-async def test_the_one_cluster_of_a_store_is_found_and_stays_the_one(tmp_path: Path) -> None:
+async def test_only_cluster_in_store_is_found_and_recorded(tmp_path: Path) -> None:
     folder = f"prod/orders-{SYSTEM}"
     cluster_in(tmp_path, folder)
     found = await check(tmp_path)
@@ -209,7 +209,7 @@ async def test_the_one_cluster_of_a_store_is_found_and_stays_the_one(tmp_path: P
     assert (after.identity.name, after.identity.system_identifier) == ("orders", SYSTEM)
 
 
-async def test_a_store_of_several_clusters_or_none_is_refused_by_what_it_holds(tmp_path: Path) -> None:
+async def test_store_with_several_clusters_or_none_is_refused(tmp_path: Path) -> None:
     found = await check(tmp_path)
     assert (found.reason, found.message) == (Reason.BACKUP_NOT_FOUND, f"{tmp_path} holds no backup of any cluster.")
     for folder in ("prod/orders-1", "prod/shop-2"):
@@ -220,7 +220,7 @@ async def test_a_store_of_several_clusters_or_none_is_refused_by_what_it_holds(t
 
 
 def test_a_command_finds_the_only_cluster_of_a_bucket_and_names_several(tmp_path: Path) -> None:
-    """Who lost everything knows the bucket, and is not told that it is empty."""
+    """After a total loss the user may know only the bucket, which must not be reported as empty."""
     cluster_in(tmp_path, "prod/orders-1")
     assert StoreAccess(StoreOptions(store=str(tmp_path))).cluster_spec == parse_store(str(tmp_path), None).below(
         "prod/orders-1"
@@ -233,11 +233,11 @@ def test_a_command_finds_the_only_cluster_of_a_bucket_and_names_several(tmp_path
         _ = StoreAccess(StoreOptions(store=str(tmp_path))).cluster_spec
 
 
-async def test_a_store_that_is_a_cluster_s_own_folder(tmp_path: Path) -> None:
+async def test_store_can_be_the_cluster_folder_itself(tmp_path: Path) -> None:
     cluster_in(tmp_path, "")
     for _ in range(2):
         found = await check(tmp_path)
         assert found.ok, found.message
         assert found.backup is not None
         assert found.backup.folder is None
-        (tmp_path / ownership.OWNER).unlink(missing_ok=True)  # it lost its mark
+        (tmp_path / ownership.OWNER).unlink(missing_ok=True)  # repeat without the owner marker

@@ -53,14 +53,14 @@ def test_times_around_now(line: str, zone: str, now: str, last: str, following: 
 
 
 @pytest.mark.parametrize("line", ["0 0 30 2 *", "0 0 31 4,6,9,11 *", "*/15 * 31 2 *"])
-def test_a_date_that_never_comes(line: str) -> None:
+def test_impossible_date_never_runs(line: str) -> None:
     found = run_times(line, "UTC", at("2026-03-01T00:00:00"))
     assert found.last is None
     assert found.next is None
 
 
 @pytest.mark.parametrize(
-    ("line", "zone", "says"),
+    ("line", "zone", "message"),
     [
         ("0 0 2 * * *", "UTC", "has 6 fields instead of five .* Remove the seconds"),
         ("nonsense", "UTC", "has 1 fields instead of five"),
@@ -75,8 +75,8 @@ def test_a_date_that_never_comes(line: str) -> None:
         ("0 2 * * *", "", "is unknown"),
     ],
 )
-def test_what_cannot_be_read_is_said(line: str, zone: str, says: str) -> None:
-    with pytest.raises(Refused, match=says):
+def test_invalid_expression_or_zone_is_explained(line: str, zone: str, message: str) -> None:
+    with pytest.raises(Refused, match=message):
         run_times(line, zone, at("2026-03-01T00:00:00"))
 
 
@@ -85,7 +85,7 @@ def test_what_cannot_be_read_is_said(line: str, zone: str, says: str) -> None:
     st.sampled_from(["UTC", BERLIN, "America/New_York", "Australia/Lord_Howe", "Asia/Kathmandu"]),
     st.integers(0, 3 * 366 * 86_400),
 )
-def test_last_and_next_leave_no_time_out(line: str, zone: str, seconds: int) -> None:
+def test_last_and_next_are_consecutive_runs(line: str, zone: str, seconds: int) -> None:
     now = at("2025-01-01T00:00:00") + timedelta(seconds=seconds)
     found = run_times(line, zone, now)
     assert found.last is not None
@@ -97,8 +97,8 @@ def test_last_and_next_leave_no_time_out(line: str, zone: str, seconds: int) -> 
 
 
 @given(st.integers(0, 20))
-def test_walking_through_a_change_of_clocks_gives_every_day_one_run(start: int) -> None:
-    """Whoever looks at any minute of the days around both changes sees one run a day, never two, never none."""
+def test_daylight_saving_changes_keep_one_run_per_day(start: int) -> None:
+    """Polling at any minute around either change finds exactly one run a day."""
     for first in ("2026-03-27T00:00:00", "2026-10-23T00:00:00"):
         now = at(first) + timedelta(minutes=start)
         seen: set[datetime] = set()

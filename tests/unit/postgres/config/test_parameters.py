@@ -177,7 +177,7 @@ def test_good_parameters_have_no_finding(parameters: dict[str, str]) -> None:
 
 
 @pytest.mark.parametrize(("parameters", "reason", "message"), BAD, ids=lambda v: str(v)[:40])
-def test_a_mistake_is_named_with_what_to_do(parameters: dict[str, str], reason: str, message: str) -> None:
+def test_finding_names_the_mistake_and_the_fix(parameters: dict[str, str], reason: str, message: str) -> None:
     assert [(f.reason, f.message) for f in validate(parameters, "17")] == [(reason, message)]
 
 
@@ -185,12 +185,12 @@ def test_a_mistake_is_named_with_what_to_do(parameters: dict[str, str], reason: 
     "parameters",
     [{"local_preload_libraries": "auto_explain"}, {"session_preload_libraries": "pgaudit"}, {"search_path": "a b"}],
 )
-def test_what_a_running_server_takes_and_nobody_gets_in_with(parameters: dict[str, str]) -> None:
+def test_values_that_would_break_every_login_are_refused(parameters: dict[str, str]) -> None:
     assert validate(parameters, "17")
     assert not validate({"session_preload_libraries": "auto_explain", "search_path": '"$user", a'}, "17")
 
 
-def test_what_a_users_own_image_has_is_not_known() -> None:
+def test_libraries_and_locales_of_custom_image_are_not_checked() -> None:
     taken = {"shared_preload_libraries": "timescaledb, pg_stat_statements", "lc_messages": "xx_XX.UTF-8"}
     assert len(validate(taken, "17")) == 2
     assert validate(taken, "17", own_image=True) == []
@@ -208,15 +208,15 @@ def test_an_unknown_version_is_refused_with_the_list() -> None:
         validate({}, "12")
 
 
-def test_what_matriarch_sets_is_what_users_cannot() -> None:
-    """A parameter that the agent writes and users could overwrite would be lost without a word."""
+def test_parameters_set_by_agent_are_reserved() -> None:
+    """Otherwise the agent would silently override the user's value."""
     from matriarch.postgres.config import settings
 
     assert set(settings._OWNED) <= set(OWNED)
     assert set(OWNED).isdisjoint(settings._DEFAULTS)
 
 
-def test_owned_names_exist_and_stand_in_one_group() -> None:
+def test_owned_names_exist_and_belong_to_one_group() -> None:
     names = [name for _, group in GROUPS for name in group]
     assert len(names) == len(set(names))
     assert [n for n in names if n not in {*catalogue("17"), *catalogue("18")} and n != "stats_temp_directory"] == []
@@ -257,13 +257,13 @@ def test_a_memory_size_means_the_same_in_every_unit(size: int) -> None:
 
 
 @given(st.text(max_size=8))
-def test_any_text_gets_a_verdict(text: str) -> None:
+def test_validation_never_raises(text: str) -> None:
     for name in ("work_mem", "jit", "wal_compression", "random_page_cost", "timezone", "datestyle", "search_path"):
         assert isinstance(validate({name: text}, "17"), list)
     assert truth(text) in {True, False, None}
 
 
-def test_changes_say_what_they_take() -> None:
+def test_changes_are_classified_as_reload_or_restart() -> None:
     old = {"max_connections": "100", "work_mem": "64MB", "jit": "on", "shared_buffers": "1GB", "my.app": "1"}
     new = {"max_connections": "200", "work_mem": "65536kB", "jit": "true", "shared_buffers": "2GB", "my.app": "2"}
     assert change(old, new, "17") == Change(
@@ -279,7 +279,7 @@ def test_an_absent_shared_setting_counts_with_its_default() -> None:
     assert change({"max_locks_per_transaction": "128"}, {}, "17").primary_first == ("max_locks_per_transaction",)
 
 
-def test_raised_and_lowered_at_once_are_told_apart() -> None:
+def test_raised_and_lowered_settings_are_listed_separately() -> None:
     both = change({}, {"max_connections": "200", "max_locks_per_transaction": "32"}, "17")
     assert (both.replicas_first, both.primary_first) == (("max_connections",), ("max_locks_per_transaction",))
 
@@ -288,7 +288,7 @@ def test_later_layers_win_whatever_the_case() -> None:
     assert merge({"Work_Mem": "1MB", "jit": "on"}, {"work_mem": "2MB"}) == {"work_mem": "2MB", "jit": "on"}
 
 
-def test_restart_is_known_by_name() -> None:
+def test_needs_restart_selects_startup_parameters() -> None:
     assert needs_restart(["work_mem", "Shared_Buffers", "my.app", "max_connections"], "17") == (
         "max_connections",
         "shared_buffers",

@@ -34,7 +34,7 @@ def _render(settings: ServerSettings, floors: dict[str, int] | None = None) -> d
     return {name: value.strip("'") for name, value in (line.split(" = ", 1) for line in lines)}
 
 
-def test_what_the_protocol_needs_is_there_and_wins() -> None:
+def test_required_settings_override_user_parameters() -> None:
     values = _render(ServerSettings({"fsync": "off", "FSYNC": "off", "wal_level": "minimal", "work_mem": "9MB"}))
     assert values["fsync"] == values["full_page_writes"] == values["synchronous_commit"] == "on"
     assert values["restart_after_crash"] == values["allow_alter_system"] == "off"
@@ -43,15 +43,15 @@ def test_what_the_protocol_needs_is_there_and_wins() -> None:
     assert values["work_mem"] == "9MB"
     assert values["ssl_key_file"] == "/run/m/tls/server.key"
     assert values["cluster_name"] == "orders-1"
-    assert "synchronous_standby_names" not in values  # that is the other file's
+    assert "synchronous_standby_names" not in values  # set in the stream file
 
 
-def test_all_that_is_fixed_is_refused_to_users() -> None:
+def test_fixed_settings_are_reserved() -> None:
     fixed = set(_OWNED) | {"cluster_name", "port", "ssl_key_file", "primary_conninfo"}
     assert fixed <= set(OWNED)
 
 
-def test_a_size_that_postgres_chooses_itself_is_left_to_it() -> None:
+def test_auto_sized_buffers_are_left_to_postgresql() -> None:
     values = _render(ServerSettings({"transaction_buffers": "0", "Subtransaction_Buffers": "0MB", "wal_buffers": "-1"}))
     assert not {"transaction_buffers", "subtransaction_buffers"} & values.keys()
     assert values["wal_buffers"] == "-1"
@@ -65,8 +65,8 @@ def test_libraries_are_joined_once_each() -> None:
     assert _render(settings)["shared_preload_libraries"] == "pg_stat_statements,pgaudit"
 
 
-def test_what_keeps_a_standby_above_what_is_wanted_is_seen() -> None:
-    """Lowered on the primary, not yet replayed here: what is written now must be written again later."""
+def test_setting_raised_by_floor_is_detected() -> None:
+    """The primary lowered a setting, but the standby has not replayed that yet, so it must rewrite its file later."""
     assert is_raised_by_floors({"max_connections": "120"}, {"max_connections": 150})
     assert is_raised_by_floors({}, {"max_worker_processes": 10_000})
     assert not is_raised_by_floors({"max_connections": "120"}, {"max_connections": 120})
@@ -74,7 +74,7 @@ def test_what_keeps_a_standby_above_what_is_wanted_is_seen() -> None:
     assert is_raised_by_floors({"max_replication_slots": "20"}, {"max_replication_slots": 21})
 
 
-def test_what_a_standby_has_less_of_than_its_primary_is_named() -> None:
+def test_settings_lower_than_on_primary_are_listed() -> None:
     running = {"max_connections": 100, "max_worker_processes": 8, "max_wal_senders": 32}
     assert lower_than_primary(running, {"max_connections": 150, "max_worker_processes": 8, "max_wal_senders": 10}) == (
         "max_connections",
@@ -91,7 +91,7 @@ def test_a_standby_has_at_least_what_its_primary_has(configured: str | None, flo
 
 
 @given(st.integers(0, 2048 * GB), st.integers(0, 64_000 * GB), st.integers(1, 5000))
-def test_sizes_fit_what_there_is(memory: int, volume: int, connections: int) -> None:
+def test_computed_sizes_fit_memory_and_volume(memory: int, volume: int, connections: int) -> None:
     settings = ServerSettings({"max_connections": str(connections)}, memory=memory, volume=volume)
     sizes = {name: _bytes(text) for name, text in computed_sizes(settings).items()}
     if memory >= 256 * MB:
@@ -106,11 +106,11 @@ def test_sizes_fit_what_there_is(memory: int, volume: int, connections: int) -> 
     assert slot_limit(volume) > 0
 
 
-def test_without_a_limit_postgresqls_own_sizes_stay() -> None:
+def test_postgresql_defaults_apply_without_limits() -> None:
     assert set(computed_sizes(ServerSettings())) == {"wal_keep_size", "max_slot_wal_keep_size"}
 
 
-def test_users_win_over_computed_sizes() -> None:
+def test_user_parameters_override_computed_sizes() -> None:
     assert _render(ServerSettings({"shared_buffers": "1GB"}, memory=8 * GB))["shared_buffers"] == "1GB"
 
 
@@ -118,11 +118,11 @@ def test_users_win_over_computed_sizes() -> None:
     st.text(st.characters(exclude_characters="\r\n\0", exclude_categories=("Cs", "Zl", "Zp", "Cc"))),
     st.text("abc'\\ =") | st.just("service='s' dbname='postgres'"),
 )
-def test_stream_settings_survive_their_file(names: str, conninfo: str) -> None:
+def test_stream_settings_round_trip(names: str, conninfo: str) -> None:
     stream = StreamSettings(names, conninfo, "matriarch_1", ("matriarch_2", "matriarch_3"))
     assert parse_stream(render_stream(stream)) == stream
     copies = "sync_replication_slots = 'on'" in render_stream(stream)
-    assert copies is (" dbname=" in conninfo), "the worker runs only where there is somebody to ask"
+    assert copies is (" dbname=" in conninfo), "the slot sync worker needs a database to connect to"
 
 
 def test_a_stream_file_of_an_earlier_release_is_read() -> None:
@@ -133,9 +133,9 @@ def test_a_stream_file_of_an_earlier_release_is_read() -> None:
 def test_a_delayed_replica_replays_late() -> None:
     assert _render(ServerSettings(delay=60))["recovery_min_apply_delay"] == "60s"
     assert "recovery_min_apply_delay" not in _render(ServerSettings())
-    impatient = ServerSettings({"max_standby_streaming_delay": "30s"}, delay=60)
-    assert _render(impatient)["max_standby_streaming_delay"] == "-1"
-    assert _render(replace(impatient, delay=0))["max_standby_streaming_delay"] == "30s"
+    with_timeout = ServerSettings({"max_standby_streaming_delay": "30s"}, delay=60)
+    assert _render(with_timeout)["max_standby_streaming_delay"] == "-1"
+    assert _render(replace(with_timeout, delay=0))["max_standby_streaming_delay"] == "30s"
 
 
 def test_a_full_volume_makes_transactions_read_only_whatever_users_set() -> None:
@@ -144,7 +144,7 @@ def test_a_full_volume_makes_transactions_read_only_whatever_users_set() -> None
     assert "default_transaction_read_only" not in _render(ServerSettings())
 
 
-def test_where_there_is_no_room_no_wal_waits_for_summaries() -> None:
+def test_wal_summaries_are_off_when_read_only_or_disabled() -> None:
     assert _render(ServerSettings())["summarize_wal"] == "on"
     for settings in (ServerSettings(read_only=True), ServerSettings({"summarize_wal": "on"}, summarize=False)):
         assert _render(settings)["summarize_wal"] == "off"
@@ -164,26 +164,26 @@ def test_a_damaged_stream_file_is_refused(text: str) -> None:
         parse_stream(text)
 
 
-def test_the_default_rule_lets_nobody_acknowledge() -> None:
+def test_default_standby_names_are_unsatisfiable() -> None:
     assert StreamSettings().standby_names == ServerSettings().standby_names == UNSATISFIABLE
 
 
 @pytest.mark.parametrize(("name", "value"), [("a b", "1"), ("x;y", "1"), ("x", "1\nfsync = off"), ("", "1")])
-def test_no_value_can_become_another_line(name: str, value: str) -> None:
+def test_parameters_cannot_inject_lines(name: str, value: str) -> None:
     with pytest.raises(ValueError, match="invalid parameter"):
         _render(ServerSettings({name: value}))
 
 
-def test_our_file_is_the_last_word_once() -> None:
+def test_managed_file_is_included_once_and_last() -> None:
     text = include_main("lc_messages = 'C'\ninclude 'matriarch.conf'\n#timezone = 'GMT'\nDateStyle 'iso'\n")
     assert text == "lc_messages = 'C'\nDateStyle 'iso'\ninclude 'matriarch.conf'\n"
     assert include_main(text) == text
 
 
-def test_a_copy_does_not_look_for_the_files_of_where_it_came_from() -> None:
+def test_foreign_paths_and_includes_are_removed() -> None:
     """Patroni names pg_hba.conf with its whole path; CloudNativePG includes a custom.conf."""
-    of_others = "hba_file = '/home/postgres/pgdata/pg_hba.conf'\ninclude 'custom.conf'\ninclude_dir 'conf.d'\nport=1\n"
-    assert include_main(of_others) == "include 'matriarch.conf'\n"
+    foreign = "hba_file = '/home/postgres/pgdata/pg_hba.conf'\ninclude 'custom.conf'\ninclude_dir 'conf.d'\nport=1\n"
+    assert include_main(foreign) == "include 'matriarch.conf'\n"
 
 
 def _bytes(text: str) -> int:

@@ -1,4 +1,4 @@
-"""The Job: what its pod may and may not do, and which ends are final."""
+"""The Job manifest: its Pod's mounts, permissions and placement, and which failures are retried."""
 
 from __future__ import annotations
 
@@ -18,23 +18,23 @@ from matriarch.resources.jobs.job import DEADLINE, JobTemplate, deadline, job, j
 from tests.unit.support.sample_jobs import UID, WISH
 
 
-def pod(wish: JobTemplate) -> dict[str, Any]:
-    found: dict[str, Any] = job(wish)["spec"]["template"]["spec"]
+def pod(template: JobTemplate) -> dict[str, Any]:
+    found: dict[str, Any] = job(template)["spec"]["template"]["spec"]
     return found
 
 
-def test_mounts_are_where_the_engine_looks() -> None:
+def test_mount_paths_match_the_engine() -> None:
     assert (module.TLS_PATH, module.KEY_PATH, module.STORE_PATH) == (TLS_FOLDER, KEY_FOLDER, STORE_FOLDER)
 
 
-def test_what_repeating_cannot_mend_ends_the_job_and_the_rest_is_repeated() -> None:
+def test_only_permanent_failures_end_the_job_without_retry() -> None:
     spec = job(WISH)["spec"]
     final = next(r["onExitCodes"] for r in spec["podFailurePolicy"]["rules"] if r["action"] == "FailJob")
     assert final["operator"] == "In"
     assert set(final["values"]) == {Exit.REFUSED, Exit.CORRUPT}
     assert final["containerName"] == pod(WISH)["containers"][0]["name"]
     assert 0 < spec["backoffLimit"] < 10
-    assert pod(WISH)["restartPolicy"] == "Never", "podFailurePolicy asks for it"
+    assert pod(WISH)["restartPolicy"] == "Never", "podFailurePolicy requires it"
 
 
 def test_the_result_is_read_from_the_file_and_not_from_the_log() -> None:
@@ -43,18 +43,18 @@ def test_the_result_is_read_from_the_file_and_not_from_the_log() -> None:
 
 
 @pytest.mark.parametrize(("tib", "limit"), [(0.05, "256Mi"), (0.45, "256Mi"), (1, "412Mi"), (8, "2510Mi")])
-def test_a_big_database_has_bigger_parts(tib: float, limit: str) -> None:
+def test_memory_limit_grows_with_database_size(tib: float, limit: str) -> None:
     assert logical_memory(int(tib * (1 << 40)), compressed=True) == limit
 
 
-def test_no_token_where_nothing_is_reported() -> None:
+def test_no_token_is_mounted_without_service_account() -> None:
     assert pod(WISH)["automountServiceAccountToken"] is True
     without = pod(replace(WISH, account=None))
     assert without["automountServiceAccountToken"] is False
     assert "serviceAccountName" not in without
 
 
-def test_no_secret_s_content_is_in_the_job_but_by_reference() -> None:
+def test_password_is_passed_by_secret_reference() -> None:
     container = pod(replace(WISH, password="orders-superuser"))["containers"][0]
     values = {e["name"]: e.get("value") for e in container["env"]}
     assert values["PGPASSWORD"] is None
@@ -62,7 +62,7 @@ def test_no_secret_s_content_is_in_the_job_but_by_reference() -> None:
     assert reference == {"secretKeyRef": {"name": "orders-superuser", "key": "password"}}
 
 
-def test_the_member_s_volume_is_read_beside_it_and_never_written() -> None:
+def test_member_volume_is_mounted_read_only_on_same_node() -> None:
     assert "affinity" not in pod(WISH)
     spec = pod(replace(WISH, member="orders-2"))
     (term,) = spec["affinity"]["podAffinity"]["requiredDuringSchedulingIgnoredDuringExecution"]
@@ -72,36 +72,36 @@ def test_the_member_s_volume_is_read_beside_it_and_never_written() -> None:
     assert claims == [{"claimName": "orders-2", "readOnly": True}]
     mount = next(m for m in spec["containers"][0]["volumeMounts"] if m["name"] == "member")
     assert mount["readOnly"]
-    assert "subPath" not in mount, "the kubelet would make it where it is missing"
+    assert "subPath" not in mount, "the kubelet would create a missing subPath"
     assert str(Paths().pgdata) == module.PGDATA
 
 
 @pytest.mark.parametrize("member", [None, "orders-2"])
-def test_who_needs_the_volume_of_a_store_prefers_the_node_where_it_is_in_use(member: str | None) -> None:
+def test_job_prefers_node_where_store_volume_is_in_use(member: str | None) -> None:
     claim = "a-claim-s-name-may-be-longer-than-a-label-" + "x" * 200
     spec = pod(replace(WISH, claim=claim, member=member))
-    wish, near_instance = spec["affinity"]["podAffinity"]["preferredDuringSchedulingIgnoredDuringExecution"]
+    near_volume, near_instance = spec["affinity"]["podAffinity"]["preferredDuringSchedulingIgnoredDuringExecution"]
     assert near_instance["podAffinityTerm"]["labelSelector"]["matchLabels"]["matriarch.dev/cluster"] == WISH.cluster
-    assert near_instance["weight"] < wish["weight"]
+    assert near_instance["weight"] < near_volume["weight"]
     other = job(replace(WISH, cluster="billing", purpose="drill", claim=claim))["spec"]["template"]["metadata"][
         "labels"
     ]
-    assert wish["podAffinityTerm"]["labelSelector"]["matchLabels"].items() <= other.items()
+    assert near_volume["podAffinityTerm"]["labelSelector"]["matchLabels"].items() <= other.items()
     assert all(len(value) <= 63 for value in other.values())
     assert ("requiredDuringSchedulingIgnoredDuringExecution" in spec["affinity"]["podAffinity"]) is (member is not None)
 
 
-def test_a_job_s_pod_is_no_member_of_the_cluster() -> None:
-    """Services, disruption budgets and the controller's own questions go by these labels."""
+def test_job_pod_lacks_cluster_labels() -> None:
+    """Services, disruption budgets and the controller's queries select by these labels."""
     template = job(WISH)["spec"]["template"]["metadata"]["labels"]
     assert not set(names.selector("orders").items()) <= set(template.items())
     assert names.CLUSTER_LABEL not in template
-    assert template["app.kubernetes.io/managed-by"] == "matriarch", "else the controller never hears of its end"
+    assert template["app.kubernetes.io/managed-by"] == "matriarch", "the controller watches this label"
     assert labels("orders", "key").keys() | names.NO_MESH.keys() == template.keys()
 
 
 @pytest.mark.parametrize("purpose", ["backup", "verify", "restore", "retain"])
-def test_names_fit_and_tell_attempts_apart(purpose: str) -> None:
+def test_names_fit_limit_and_differ_per_attempt(purpose: str) -> None:
     longest = "c" * 40
     first = job_name(longest, purpose, UID, 1)
     second = job_name(longest, purpose, UID, 2)
@@ -110,7 +110,7 @@ def test_names_fit_and_tell_attempts_apart(purpose: str) -> None:
     assert first == job_name(longest, purpose, UID, 1)
 
 
-def test_nobody_moves_a_job_to_save_a_node_nor_for_what_matters_less() -> None:
+def test_job_is_protected_from_autoscalers_and_preemption() -> None:
     annotations = job(WISH)["spec"]["template"]["metadata"]["annotations"]
     assert annotations["cluster-autoscaler.kubernetes.io/safe-to-evict"] == "false"
     assert annotations["karpenter.sh/do-not-disrupt"] == "true"
@@ -118,26 +118,26 @@ def test_nobody_moves_a_job_to_save_a_node_nor_for_what_matters_less() -> None:
     assert pod(replace(WISH, priority_class="databases"))["priorityClassName"] == "databases"
 
 
-def test_only_a_kept_job_outlives_its_end() -> None:
+def test_only_kept_job_has_no_ttl() -> None:
     assert job(WISH)["spec"]["ttlSecondsAfterFinished"] > 0
     assert "ttlSecondsAfterFinished" not in job(replace(WISH, keep=True))["spec"]
     assert job(replace(WISH, suspended=True))["spec"]["suspend"] is True
 
 
-def test_a_volume_that_is_filled_is_written_and_not_held_for_long() -> None:
-    wish = replace(WISH, fills="copy-1", command=("python", "-m", "x"), memory="3Gi")
-    wish = replace(wish, requests={"cpu": "1", "memory": "2Gi"})
-    spec = pod(wish)
+def test_target_volume_is_writable_and_released_soon() -> None:
+    template = replace(WISH, fills="copy-1", command=("python", "-m", "x"), memory="3Gi")
+    template = replace(template, requests={"cpu": "1", "memory": "2Gi"})
+    spec = pod(template)
     assert {"name": "data", "persistentVolumeClaim": {"claimName": "copy-1"}} in spec["volumes"]
     container = spec["containers"][0]
     assert {"name": "data", "mountPath": module.MEMBER_PATH} in container["volumeMounts"]
     assert container["command"] == ["python", "-m", "x"]
     assert container["resources"] == {"requests": {"cpu": "1", "memory": "2Gi"}, "limits": {"memory": "3Gi"}}
-    for mounts in (wish, replace(WISH, member="orders-2")):
+    for mounts in (template, replace(WISH, member="orders-2")):
         kept = job(mounts)["spec"]["ttlSecondsAfterFinished"]
         assert kept <= 600, "a claim is not deleted while an ended Pod names it"
 
 
-def test_a_restore_has_longer_than_the_backup_had() -> None:
+def test_restore_deadline_exceeds_backup_deadline() -> None:
     assert deadline("backup", None) == DEADLINE
     assert deadline("restore", None) == deadline("backup", 1 << 20) > DEADLINE

@@ -1,4 +1,4 @@
-"""A Secret of credentials that somebody deletes comes back with the password that clients have."""
+"""A deleted credentials Secret is recreated with the password that clients already use."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from matriarch.decide.cluster.certificates import CaRotationStep
 from matriarch.decide.cluster.facts import Ref, SavedState
 from tests.support.blueprints import blueprint
 
-APP, SUPERUSER, AUTHORITY = (Ref("Secret", f"orders-{name}") for name in ("app", "superuser", "ca"))
+APP, SUPERUSER, CA = (Ref("Secret", f"orders-{name}") for name in ("app", "superuser", "ca"))
 NOW = datetime(2026, 1, 1, tzinfo=UTC)
 
 
@@ -29,11 +29,11 @@ class World:
         facts: Any = SimpleNamespace(taken=())
         self.view = ClusterView({}, NOW, blueprint(), facts, {}, {})
         self.superuser(superuser)
-        self.put(AUTHORITY, **{"tls.key": "k"})
+        self.put(CA, **{"tls.key": "k"})
 
-    def superuser(self, wanted: bool) -> None:
+    def superuser(self, enabled: bool) -> None:
         b = self.view.blueprint
-        self.view.blueprint = replace(b, defaults=replace(b.defaults, superuser_access=wanted))
+        self.view.blueprint = replace(b, defaults=replace(b.defaults, superuser_access=enabled))
 
     def put(self, ref: Ref, **data: str) -> None:
         encoded = {key: base64.b64encode(text.encode()).decode() for key, text in data.items()}
@@ -55,80 +55,80 @@ class World:
         return pki.text(self.view.existing.get(ref), "password")
 
 
-async def test_what_was_deleted_has_the_same_password_again() -> None:
-    w = World()
-    w.put(APP, password="chosen\n")
-    w.put(SUPERUSER, password="made")
-    await w.do(KeepPasswords())
-    assert passwords.pending_changes(w.view, ()) == {}
-    del w.view.existing[APP], w.view.existing[SUPERUSER]
-    assert passwords.pending_changes(w.view, ()) == {}, "what is gone takes nothing along"
+async def test_deleted_secret_is_recreated_with_same_password() -> None:
+    world = World()
+    world.put(APP, password="chosen\n")
+    world.put(SUPERUSER, password="made")
+    await world.do(KeepPasswords())
+    assert passwords.pending_changes(world.view, ()) == {}
+    del world.view.existing[APP], world.view.existing[SUPERUSER]
+    assert passwords.pending_changes(world.view, ()) == {}, "deleting a Secret keeps its saved password"
     for ref in (APP, SUPERUSER):
-        await w.do(MakePassword(ref.name))
-    assert (w.password(APP), w.password(SUPERUSER)) == ("chosen", "made")
+        await world.do(MakePassword(ref.name))
+    assert (world.password(APP), world.password(SUPERUSER)) == ("chosen", "made")
 
 
 async def test_a_new_password_is_kept_in_place_of_the_old_one() -> None:
-    w = World()
-    w.put(APP, password="old")
-    await w.do(KeepPasswords())
-    w.put(APP, password="new")
-    assert passwords.pending_changes(w.view, ())
-    await w.do(KeepPasswords())
-    assert passwords.saved_password(w.view, APP.name) == "new"
+    world = World()
+    world.put(APP, password="old")
+    await world.do(KeepPasswords())
+    world.put(APP, password="new")
+    assert passwords.pending_changes(world.view, ())
+    await world.do(KeepPasswords())
+    assert passwords.saved_password(world.view, APP.name) == "new"
 
 
-async def test_a_superuser_who_is_let_in_again_has_another_password() -> None:
-    w = World()
-    w.put(SUPERUSER, password="leaked")
-    await w.do(KeepPasswords())
-    w.superuser(False)
-    await w.do(KeepPasswords())
-    w.superuser(True)
-    del w.view.existing[SUPERUSER]
-    await w.do(MakePassword(SUPERUSER.name))
-    assert len(w.password(SUPERUSER)) == 32
+async def test_reenabled_superuser_gets_new_password() -> None:
+    world = World()
+    world.put(SUPERUSER, password="leaked")
+    await world.do(KeepPasswords())
+    world.superuser(False)
+    await world.do(KeepPasswords())
+    world.superuser(True)
+    del world.view.existing[SUPERUSER]
+    await world.do(MakePassword(SUPERUSER.name))
+    assert len(world.password(SUPERUSER)) == 32
 
 
-async def test_another_certificate_authority_takes_them_along() -> None:
-    w = World()
-    w.put(APP, password="chosen")
-    await w.do(KeepPasswords())
-    assert certificates.authority_after(CaRotationStep.PREPARE, w.view, NOW)["app.password"] == "chosen"
+async def test_ca_rotation_preserves_saved_passwords() -> None:
+    world = World()
+    world.put(APP, password="chosen")
+    await world.do(KeepPasswords())
+    assert certificates.authority_after(CaRotationStep.PREPARE, world.view, NOW)["app.password"] == "chosen"
 
 
-async def test_without_an_authority_there_is_no_place_and_a_password_all_the_same() -> None:
-    w = World()
-    del w.view.existing[AUTHORITY]
-    w.put(APP, password="x")
-    assert passwords.pending_changes(w.view, ()) == {}
-    del w.view.existing[APP]
-    await w.do(MakePassword(APP.name))
-    assert len(w.password(APP)) == 32
+async def test_password_is_generated_but_not_saved_without_ca_secret() -> None:
+    world = World()
+    del world.view.existing[CA]
+    world.put(APP, password="x")
+    assert passwords.pending_changes(world.view, ()) == {}
+    del world.view.existing[APP]
+    await world.do(MakePassword(APP.name))
+    assert len(world.password(APP)) == 32
 
 
-async def test_where_somebody_else_made_the_secret_anew_the_old_password_is_forgotten() -> None:
-    """Pods take the password of that one, whoever made it, and so do clients."""
-    w = World()
-    w.put(APP, password="old")
-    await w.do(KeepPasswords())
-    del w.view.existing[APP]
-    w.view.facts = cast("Any", SimpleNamespace(taken=(APP,)))
-    assert passwords.pending_changes(w.view, (APP,)) == {"app.password": None}
-    await w.do(KeepPasswords())
-    await w.do(MakePassword(APP.name))
-    assert w.password(APP) != "old"
+async def test_saved_password_is_dropped_when_foreign_secret_takes_the_name() -> None:
+    """Pods and clients use the password in that Secret, regardless of its owner."""
+    world = World()
+    world.put(APP, password="old")
+    await world.do(KeepPasswords())
+    del world.view.existing[APP]
+    world.view.facts = cast("Any", SimpleNamespace(taken=(APP,)))
+    assert passwords.pending_changes(world.view, (APP,)) == {"app.password": None}
+    await world.do(KeepPasswords())
+    await world.do(MakePassword(APP.name))
+    assert world.password(APP) != "old"
 
 
 async def test_a_rotated_user_name_is_kept_with_its_password() -> None:
-    w = World()
-    w.put(APP, username="app_login_b", password="rotated")
-    await w.do(KeepPasswords())
-    assert passwords.pending_changes(w.view, ()) == {}
-    del w.view.existing[APP]
-    await w.do(MakePassword(APP.name))
-    assert pki.text(w.view.existing[APP], "uri").startswith("postgresql://app_login_b:rotated@")
+    world = World()
+    world.put(APP, username="app_login_b", password="rotated")
+    await world.do(KeepPasswords())
+    assert passwords.pending_changes(world.view, ()) == {}
+    del world.view.existing[APP]
+    await world.do(MakePassword(APP.name))
+    assert pki.text(world.view.existing[APP], "uri").startswith("postgresql://app_login_b:rotated@")
 
-    w.put(APP, username="someone", password="chosen")
-    await w.do(KeepPasswords())
-    assert pki.text(w.view.existing[AUTHORITY], "app.username") == "app"
+    world.put(APP, username="someone", password="chosen")
+    await world.do(KeepPasswords())
+    assert pki.text(world.view.existing[CA], "app.username") == "app"

@@ -1,4 +1,4 @@
-"""An object is applied again when something that is wanted is not so, and for nothing else."""
+"""An object is reapplied only when a desired field differs."""
 
 from __future__ import annotations
 
@@ -13,36 +13,36 @@ OTHER = {"uid": "2", "kind": "Restore"}
 
 
 @pytest.mark.parametrize(
-    ("wanted", "found", "same"),
+    ("desired", "found", "same"),
     [
-        ({"a": 1}, {"a": 1, "b": 2}, True),  # what others added does not matter
+        ({"a": 1}, {"a": 1, "b": 2}, True),  # extra fields are ignored
         ({"a": 1}, {"a": 2}, False),
         ({"a": 1}, {}, False),
         ({"a": {"b": 1}}, {"a": None}, False),
         ({"ports": [1, 2]}, {"ports": [1, 2]}, True),
         ({"ports": [1, 2]}, {"ports": [2, 1]}, False),
-        ({"ports": [1]}, {"ports": [1, 2]}, False),  # a list is wanted as it is
-        ({"ownerReferences": [OWNER]}, {"ownerReferences": [OTHER, OWNER]}, True),  # but for owners
+        ({"ports": [1]}, {"ports": [1, 2]}, False),  # lists must match exactly
+        ({"ownerReferences": [OWNER]}, {"ownerReferences": [OTHER, OWNER]}, True),  # except for owners
         ({"ownerReferences": [OWNER]}, {"ownerReferences": [OTHER]}, False),
         ({"ownerReferences": [OWNER]}, {}, False),
     ],
 )
-def test_what_is_there(wanted: Any, found: Any, same: bool) -> None:
-    assert is_there(wanted, found) is same
+def test_only_desired_fields_are_compared(desired: Any, found: Any, same: bool) -> None:
+    assert is_there(desired, found) is same
 
 
-def test_amounts_of_a_deployment_are_told_by_its_hash_alone() -> None:
+def test_deployment_resources_are_compared_only_by_hash() -> None:
     container = {"name": "pooler", "resources": {"limits": {"cpu": "1000m"}}}
-    wanted = {"kind": "Deployment", "spec": {"template": {"spec": {"containers": [container]}}}}
-    assert comparable(wanted)["spec"]["template"]["spec"]["containers"] == [{"name": "pooler"}]
-    assert "resources" in container, "what is wanted stays as it is"
+    desired = {"kind": "Deployment", "spec": {"template": {"spec": {"containers": [container]}}}}
+    assert comparable(desired)["spec"]["template"]["spec"]["containers"] == [{"name": "pooler"}]
+    assert "resources" in container, "the desired object is not modified"
     other = {"kind": "Service"}
     assert comparable(other) is other
 
 
-def test_credentials_that_name_a_pooler_which_is_gone() -> None:
-    wanted = {"kind": "Secret", "data": {"uri": "x"}}
-    assert has_stale_pooler_entries(wanted, {"data": {"uri": "x", "pooler-uri": "y"}})
-    assert not has_stale_pooler_entries(wanted, {"data": {"uri": "x", "mine": "y"}})
-    assert not has_stale_pooler_entries(wanted, None)
+def test_secret_entries_of_removed_pooler_are_stale() -> None:
+    desired = {"kind": "Secret", "data": {"uri": "x"}}
+    assert has_stale_pooler_entries(desired, {"data": {"uri": "x", "pooler-uri": "y"}})
+    assert not has_stale_pooler_entries(desired, {"data": {"uri": "x", "mine": "y"}})
+    assert not has_stale_pooler_entries(desired, None)
     assert not has_stale_pooler_entries({"kind": "Service"}, {"data": {"pooler-uri": "y"}})

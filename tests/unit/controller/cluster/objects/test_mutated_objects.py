@@ -1,4 +1,4 @@
-"""An object that a webhook rewrites counts as applied, until something else is wanted or somebody changes it."""
+"""An object that a webhook mutates counts as applied until the desired or the live object changes."""
 
 from __future__ import annotations
 
@@ -20,41 +20,41 @@ NOW = datetime(2026, 3, 1, tzinfo=UTC)
 
 
 @pytest.mark.parametrize(
-    ("wanted", "found", "expected"),
+    ("desired", "found", "expected"),
     [
         (deployment("postgres"), deployment("mirror/postgres"), True),
-        (deployment("postgres"), deployment("mirror/postgres", nodeName="b"), True),  # what others added
+        (deployment("postgres"), deployment("mirror/postgres", nodeName="b"), True),  # an unrelated field
         (deployment("postgres:2"), deployment("mirror/postgres"), False),
         (deployment("postgres"), deployment("another"), False),
         (deployment("postgres"), None, False),
         ({**deployment("postgres"), "kind": "Service"}, deployment("mirror/postgres"), False),
     ],
 )
-def test_only_what_came_when_the_same_was_wanted_is_expected(wanted: Any, found: Any, expected: bool) -> None:
+def test_mutation_is_expected_only_for_same_desired_object(desired: Any, found: Any, expected: bool) -> None:
     rewritten = MutatedObjects()
-    assert not rewritten.expected(wanted, found, NOW)
+    assert not rewritten.expected(desired, found, NOW)
     rewritten.applied(deployment("postgres"), deployment("mirror/postgres", schedulerName="c"), NOW)
-    assert rewritten.expected(wanted, found, NOW) is expected
+    assert rewritten.expected(desired, found, NOW) is expected
 
 
-def test_a_container_more_is_expected_too_and_one_that_came_as_wanted_is_forgotten() -> None:
+def test_injected_container_is_expected_until_an_apply_is_not_mutated() -> None:
     rewritten = MutatedObjects()
-    wanted = deployment("postgres")
-    made = deployment("postgres")
-    made["spec"]["template"]["spec"]["containers"].append(SIDECAR)
-    rewritten.applied(wanted, made, NOW)
-    assert rewritten.expected(wanted, made, NOW)
-    assert not rewritten.expected(wanted, deployment("postgres"), NOW)
-    rewritten.applied(wanted, wanted, NOW)
-    assert not rewritten.expected(wanted, made, NOW)
+    desired = deployment("postgres")
+    mutated = deployment("postgres")
+    mutated["spec"]["template"]["spec"]["containers"].append(SIDECAR)
+    rewritten.applied(desired, mutated, NOW)
+    assert rewritten.expected(desired, mutated, NOW)
+    assert not rewritten.expected(desired, deployment("postgres"), NOW)
+    rewritten.applied(desired, desired, NOW)
+    assert not rewritten.expected(desired, mutated, NOW)
 
 
-def test_now_and_then_it_is_applied_again_for_whoever_rewrote_it_may_be_gone() -> None:
+def test_expected_mutation_expires_in_case_webhook_was_removed() -> None:
     rewritten = MutatedObjects()
-    wanted = deployment("postgres")
-    made = deployment("mirror/postgres")
-    rewritten.applied(wanted, made, NOW)
-    assert rewritten.expected(wanted, made, NOW + LASTS - timedelta(seconds=1))
-    assert not rewritten.expected(wanted, made, NOW + LASTS)
-    rewritten.applied(wanted, made, NOW + LASTS)
-    assert rewritten.expected(wanted, made, NOW + LASTS)
+    desired = deployment("postgres")
+    mutated = deployment("mirror/postgres")
+    rewritten.applied(desired, mutated, NOW)
+    assert rewritten.expected(desired, mutated, NOW + LASTS - timedelta(seconds=1))
+    assert not rewritten.expected(desired, mutated, NOW + LASTS)
+    rewritten.applied(desired, mutated, NOW + LASTS)
+    assert rewritten.expected(desired, mutated, NOW + LASTS)
