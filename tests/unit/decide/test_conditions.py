@@ -1,4 +1,4 @@
-"""How a cluster stands, by the contract that kstatus, kubectl wait, Argo CD and Flux read alike."""
+"""Cluster conditions follow the contract shared by kstatus, kubectl wait, Argo CD and Flux."""
 
 from __future__ import annotations
 
@@ -20,26 +20,26 @@ from matriarch.postgres.timeline import WalPosition
 from tests.unit.support.cluster_world import START, World, names, world
 
 
-def ready(count: int = 3, **wish: object) -> World:
-    w = world(count, **wish)
+def ready(count: int = 3, **desired: object) -> World:
+    w = world(count, **desired)
     assert w.settle().verdict.standing is Readiness.READY
     return w
 
 
 @pytest.mark.parametrize(
-    ("stands", "expected"),
+    ("readiness", "expected"),
     [
         (Readiness.READY, {"Ready": "True"}),
         (Readiness.WORKING, {"Ready": "False", "Reconciling": "True"}),
         (Readiness.STALLED, {"Ready": "False", "Stalled": "True"}),
     ],
 )
-def test_reconciling_and_stalled_exclude_each_other(stands: Readiness, expected: dict[str, str]) -> None:
-    assert {c.type: c.status for c in readiness_conditions(Verdict(stands, "Why", "What."))} == expected
+def test_reconciling_and_stalled_exclude_each_other(readiness: Readiness, expected: dict[str, str]) -> None:
+    assert {c.type: c.status for c in readiness_conditions(Verdict(readiness, "Why", "What."))} == expected
 
 
 @given(st.sampled_from(list(Readiness)), st.sampled_from(list(Readiness)))
-def test_the_time_moves_exactly_with_the_status(first: Readiness, second: Readiness) -> None:
+def test_transition_time_changes_only_with_the_status(first: Readiness, second: Readiness) -> None:
     before = conditions((), readiness_conditions(Verdict(first, "A", "a")), 1, "2026-01-01T00:00:00Z")
     after = conditions(before, readiness_conditions(Verdict(second, "B", "b")), 2, "2026-01-02T00:00:00Z")
     old = {c["type"]: c for c in before}
@@ -50,23 +50,23 @@ def test_the_time_moves_exactly_with_the_status(first: Readiness, second: Readin
     assert len({c["type"] for c in after}) == len(after)
 
 
-def test_a_long_message_is_cut_to_what_the_schema_takes() -> None:
+def test_long_message_is_truncated_to_the_schema_limit() -> None:
     (made,) = conditions((), [Condition("A", "True", "B", "x" * 5000)], 1, "t")
     assert len(made["message"]) == 4096
 
 
-def test_available_says_whether_writes_are_taken() -> None:
+def test_available_reports_whether_writes_are_accepted() -> None:
     w = ready(3)
     plan = w.reconcile()
-    kinds = {c.type: c for c in cluster_conditions(w.facts(), plan.verdict, w.now)}
-    assert kinds["Available"].status == "True"
-    assert kinds["SyncDegraded"].status == "False"
+    by_type = {c.type: c for c in cluster_conditions(w.facts(), plan.verdict, w.now)}
+    assert by_type["Available"].status == "True"
+    assert by_type["SyncDegraded"].status == "False"
     del w.pods["orders-1"]
     gone = {c.type: c for c in cluster_conditions(w.facts(), assess(w.facts(), w.memory, None, w.now), w.now)}
     assert gone["Available"].status == "False"
 
 
-def test_a_replica_that_is_away_leaves_the_cluster_available_but_not_ready() -> None:
+def test_unready_replica_leaves_the_cluster_available_but_not_ready() -> None:
     w = ready(3)
     w.unready.add("orders-3")
     w.tick()
@@ -76,20 +76,20 @@ def test_a_replica_that_is_away_leaves_the_cluster_available_but_not_ready() -> 
     assert {c.type: c.status for c in cluster_conditions(w.facts(), verdict, w.now)}["Available"] == "True"
 
 
-def test_an_agent_that_has_not_seen_the_configuration_is_waited_for() -> None:
+def test_cluster_is_not_ready_until_agents_apply_the_configuration() -> None:
     facts = replace(ready(3).facts(), config_generation=2)
     verdict = assess(facts, SavedState(), None, START)
     assert (verdict.standing, verdict.reason) == (Readiness.WORKING, "ApplyingConfiguration")
 
 
-def test_a_failover_under_way_is_no_reason_for_a_person() -> None:
+def test_failover_in_progress_is_not_stalled() -> None:
     w = ready(3)
     del w.pods["orders-1"]
     verdict = assess(w.facts(), w.memory, None, w.now)
     assert (verdict.standing, verdict.reason) == (Readiness.WORKING, "FailingOver")
 
 
-def test_a_lost_quorum_needs_a_person_in_the_end() -> None:
+def test_lost_quorum_eventually_becomes_stalled() -> None:
     w = ready(3)
     w.pods.clear()
     now = w.now
@@ -101,18 +101,18 @@ def test_a_lost_quorum_needs_a_person_in_the_end() -> None:
     assert "0 of 2 voters" in late.message
 
 
-def test_a_door_that_waits_for_lost_instances_says_how_to_replace_them() -> None:
-    """After a forced takeover the claims of the others hold their new Pods to a node that is gone."""
+def test_gate_blocked_by_lost_instances_explains_how_to_replace_them() -> None:
+    """After a forced takeover, the other instances' PVCs pin their new Pods to a lost node."""
     w = ready(3)
 
     def seen(*, lost: set[str]) -> ClusterSnapshot:
         facts = w.facts()
-        there = []
+        instances = []
         for i in facts.instances:
             assert i.agent is not None
             agent = replace(i.agent, gate_open=False, gate_reason="0 of 1 voters confirmed")
-            there.append(replace(i, agent=None if i.name in lost else agent))
-        return replace(facts, instances=tuple(there))
+            instances.append(replace(i, agent=None if i.name in lost else agent))
+        return replace(facts, instances=tuple(instances))
 
     def verdict(lost: set[str], age: timedelta) -> Verdict:
         return assess(seen(lost=lost), replace(w.memory, down_since=w.now - age), None, w.now)
@@ -122,8 +122,10 @@ def test_a_door_that_waits_for_lost_instances_says_how_to_replace_them() -> None
     late = verdict({"orders-2", "orders-3"}, LOST_AFTER)
     assert (late.standing, late.reason) == (Readiness.STALLED, "DoorClosed")
     assert "`kubectl delete pvc/orders-2 pod/orders-2 pvc/orders-3 pod/orders-3`" in late.message
-    assert verdict({"orders-3"}, STALLED_AFTER).standing is Readiness.WORKING, "the other one may be copied for hours"
-    five = seen(lost={"orders-3"})  # alone after a forced takeover, until as many hold everything as the spec asks
+    assert verdict({"orders-3"}, STALLED_AFTER).standing is Readiness.WORKING, (
+        "cloning the other replica may take hours"
+    )
+    five = seen(lost={"orders-3"})  # mode alone after a forced takeover, until enough replicas catch up
     assert five.lease is not None
     alone = replace(
         five, lease=replace(five.lease, mode="alone", k=0, voters=()), desired=replace(five.desired, number=2)
@@ -133,7 +135,7 @@ def test_a_door_that_waits_for_lost_instances_says_how_to_replace_them() -> None
 
 
 @pytest.mark.parametrize("count", [1, 3])
-def test_an_operator_that_reaches_nobody_does_not_call_the_primary_lost(count: int) -> None:
+def test_unreachable_agents_are_not_reported_as_a_lost_primary(count: int) -> None:
     w = ready(count)
     silent = replace(w.facts(), instances=tuple(replace(i, agent=None) for i in w.facts().instances))
     memory = replace(w.memory, not_ready_since=w.now)
@@ -149,16 +151,16 @@ def test_an_operator_that_reaches_nobody_does_not_call_the_primary_lost(count: i
     ("instances", "required", "enough"),
     [(2, False, "one replica has"), (5, False, "one replica has"), (5, True, "2 replicas have")],
 )
-def test_a_primary_that_acknowledges_alone_is_told(instances: int, required: bool, enough: str) -> None:
+def test_primary_committing_alone_is_sync_degraded(instances: int, required: bool, enough: str) -> None:
     w = ready(instances, required=required)
     assert w.lease is not None
     w.lease = replace(w.lease, mode="alone", voters=(), k=0)
-    kinds = {c.type: c for c in cluster_conditions(w.facts(), assess(w.facts(), w.memory, None, w.now), w.now)}
-    assert (kinds["SyncDegraded"].status, kinds["SyncDegraded"].reason) == ("True", "Alone")
-    assert f"as soon as {enough} caught up" in kinds["SyncDegraded"].message
+    by_type = {c.type: c for c in cluster_conditions(w.facts(), assess(w.facts(), w.memory, None, w.now), w.now)}
+    assert (by_type["SyncDegraded"].status, by_type["SyncDegraded"].reason) == ("True", "Alone")
+    assert f"as soon as {enough} caught up" in by_type["SyncDegraded"].message
 
 
-def test_a_primary_whose_replicas_never_take_over_is_as_it_should_be() -> None:
+def test_primary_with_only_nonvoting_replicas_is_not_sync_degraded() -> None:
     w = ready(2)
     assert w.lease is not None
     w.lease = replace(w.lease, mode="alone", voters=(), k=0)
@@ -167,15 +169,15 @@ def test_a_primary_whose_replicas_never_take_over_is_as_it_should_be() -> None:
     assert (found["SyncDegraded"].status, found["SyncDegraded"].reason) == ("False", "NoneVotes")
 
 
-def test_a_primary_that_waits_for_fewer_replicas_than_asked_is_told() -> None:
+def test_fewer_synchronous_replicas_than_requested_is_sync_degraded() -> None:
     w = ready(3, number=2, required=False)
     assert w.lease is not None
     w.lease = replace(w.lease, k=1)
-    kinds = {c.type: c for c in cluster_conditions(w.facts(), assess(w.facts(), w.memory, None, w.now), w.now)}
-    assert (kinds["SyncDegraded"].status, kinds["SyncDegraded"].reason) == ("True", "FewerReplicas")
+    by_type = {c.type: c for c in cluster_conditions(w.facts(), assess(w.facts(), w.memory, None, w.now), w.now)}
+    assert (by_type["SyncDegraded"].status, by_type["SyncDegraded"].reason) == ("True", "FewerReplicas")
 
 
-def test_advice_is_given_and_taken_back() -> None:
+def test_advice_condition_is_set_and_cleared() -> None:
     w = ready(2, advice=("Do not.",))
     verdict = w.reconcile().verdict
     assert "Advice" in {c.type for c in cluster_conditions(w.facts(), verdict, w.now)}
@@ -206,30 +208,32 @@ def test_creation_names_what_it_waits_for() -> None:
     assert all(n in verdict.message for n in names(3))
 
 
-def _told(world_: World, name: str, **said: object) -> ClusterSnapshot:
+def _with_agent_status(world_: World, name: str, **fields: object) -> ClusterSnapshot:
     facts = world_.facts()
     return replace(
         facts,
         instances=tuple(
-            replace(i, agent=replace(i.agent, **said)) if i.name == name and i.agent is not None else i  # type: ignore[arg-type]
+            replace(i, agent=replace(i.agent, **fields)) if i.name == name and i.agent is not None else i  # type: ignore[arg-type]
             for i in facts.instances
         ),
     )
 
 
-def test_a_full_volume_needs_a_person_until_it_grows() -> None:
+def test_full_volume_is_stalled_until_its_size_is_raised() -> None:
     w = ready(3)
-    facts = _told(w, "orders-1", volume="full", writes_stopped=True, free_bytes=20 << 20, total_bytes=300 << 20)
+    facts = _with_agent_status(
+        w, "orders-1", volume="full", writes_stopped=True, free_bytes=20 << 20, total_bytes=300 << 20
+    )
     verdict = assess(facts, w.memory, None, w.now)
     assert (verdict.standing, verdict.reason) == (Readiness.STALLED, "VolumeFull")
     assert "spec.storage.size" in verdict.message
     assert "20 of 300 MiB" in verdict.message
-    kinds = {c.type: c for c in cluster_conditions(facts, verdict, w.now)}
-    assert (kinds["Available"].status, kinds["VolumePressure"].status) == ("False", "True")
+    by_type = {c.type: c for c in cluster_conditions(facts, verdict, w.now)}
+    assert (by_type["Available"].status, by_type["VolumePressure"].status) == ("False", "True")
     larger = replace(facts, desired=replace(facts.desired, storage=2 * facts.desired.storage))
     grows = assess(larger, w.memory, None, w.now)
     assert (grows.standing, grows.reason) == (Readiness.WORKING, "VolumeGrowing")
-    # The claim has taken the new size, and the volume has yet to.
+    # The PVC requests the new size, but the volume has not been expanded yet.
     claim = cluster_facts.claim(
         {
             "metadata": {"uid": "u"},
@@ -246,20 +250,20 @@ def test_a_full_volume_needs_a_person_until_it_grows() -> None:
     assert "FileSystemResizePending: Waiting for a Pod" in still.message
 
 
-def test_an_hour_without_a_replica_is_no_part_of_an_outage() -> None:
-    """Else a restart of all instances is at once a lost quorum, with a hint to give data up."""
-    said = [
+def test_downtime_is_measured_from_available_and_not_from_ready() -> None:
+    """Otherwise a restart of all instances would immediately report a lost quorum and suggest accepting data loss."""
+    saved = [
         {"type": "Ready", "status": "False", "lastTransitionTime": "2026-01-01T00:00:00Z"},
         {"type": "Available", "status": "False", "lastTransitionTime": "2026-01-01T01:00:00Z"},
     ]
-    assert cluster_facts.parse_saved_state({"conditions": said}).down_since == START + timedelta(hours=1)
-    said[1]["status"] = "True"
-    assert cluster_facts.parse_saved_state({"conditions": said}).down_since is None
+    assert cluster_facts.parse_saved_state({"conditions": saved}).down_since == START + timedelta(hours=1)
+    saved[1]["status"] = "True"
+    assert cluster_facts.parse_saved_state({"conditions": saved}).down_since is None
 
 
 def test_a_primary_that_commits_nothing_is_not_available() -> None:
     w = ready(1)
-    facts = _told(w, "orders-1", stuck=cluster_facts.agent({"stuck": "its disk hangs"}).stuck)
+    facts = _with_agent_status(w, "orders-1", stuck=cluster_facts.agent({"stuck": "its disk hangs"}).stuck)
     assert facts.serving
     verdict = assess(facts, w.memory, None, w.now)
     assert (verdict.standing, verdict.reason) == (Readiness.WORKING, "NotCommitting")
@@ -268,51 +272,53 @@ def test_a_primary_that_commits_nothing_is_not_available() -> None:
     assert available.message == "orders-1 cannot commit writes: its disk hangs."
 
 
-def test_a_volume_that_may_not_grow_is_told_with_the_way_back_and_hides_nothing() -> None:
+def test_refused_expansion_explains_the_fix_and_masks_no_other_problem() -> None:
     w = ready(3)
     facts = w.facts()
     claimed = facts.desired.storage
     facts = replace(facts, desired=replace(facts.desired, storage=2 * claimed))
-    stands = assess(facts, w.memory, None, w.now)
-    said = "only dynamically provisioned pvc can be resized and the storageclass ... must support resize"
-    told = not_grown(facts, stands, "orders-1", "slow", said)
-    assert (told.standing, told.reason) == (Readiness.STALLED, "VolumeNotGrown")
-    assert "class slow does not allow volume expansion" in told.message
-    assert f"Set it back to {size_text(claimed)}" in told.message
-    assert {c.type: c.status for c in cluster_conditions(facts, told, w.now)}["Available"] == "True"
+    assessed = assess(facts, w.memory, None, w.now)
+    error = "only dynamically provisioned pvc can be resized and the storageclass ... must support resize"
+    reported = not_grown(facts, assessed, "orders-1", "slow", error)
+    assert (reported.standing, reported.reason) == (Readiness.STALLED, "VolumeNotGrown")
+    assert "class slow does not allow volume expansion" in reported.message
+    assert f"Set it back to {size_text(claimed)}" in reported.message
+    assert {c.type: c.status for c in cluster_conditions(facts, reported, w.now)}["Available"] == "True"
     first = facts.instances[0]
     assert first.claim is not None
     grown = replace(first, claim=replace(first.claim, requested=2 * claimed))
-    told = not_grown(replace(facts, instances=(grown, *facts.instances[1:])), stands, "orders-2", "slow", said)
-    assert "back" not in told.message, "none can shrink"
-    assert "Set allowVolumeExpansion: true" in told.message
-    assert "because exceeded quota." in not_grown(facts, stands, "orders-1", "slow", "exceeded quota").message
-    moves = Verdict(Readiness.WORKING, "RollingUpdate", "Restarting orders-2.")
-    assert not_grown(facts, moves, "orders-1", "slow", said).reason == "RollingUpdate"
+    reported = not_grown(replace(facts, instances=(grown, *facts.instances[1:])), assessed, "orders-2", "slow", error)
+    assert "back" not in reported.message, "an expanded volume cannot shrink"
+    assert "Set allowVolumeExpansion: true" in reported.message
+    assert "because exceeded quota." in not_grown(facts, assessed, "orders-1", "slow", "exceeded quota").message
+    rolling = Verdict(Readiness.WORKING, "RollingUpdate", "Restarting orders-2.")
+    assert not_grown(facts, rolling, "orders-1", "slow", error).reason == "RollingUpdate"
 
-    full = _told(w, "orders-1", volume="full", writes_stopped=True, free_bytes=20 << 20, total_bytes=300 << 20)
+    full = _with_agent_status(
+        w, "orders-1", volume="full", writes_stopped=True, free_bytes=20 << 20, total_bytes=300 << 20
+    )
     full = replace(full, desired=facts.desired)
-    told = not_grown(full, assess(full, w.memory, None, w.now), "orders-1", "slow", said)
-    assert (told.standing, told.reason) == (Readiness.STALLED, "VolumeFull")
-    for verdict in (told, Verdict(Readiness.WORKING, "Forbidden", "Something else was refused.")):
+    reported = not_grown(full, assess(full, w.memory, None, w.now), "orders-1", "slow", error)
+    assert (reported.standing, reported.reason) == (Readiness.STALLED, "VolumeFull")
+    for verdict in (reported, Verdict(Readiness.WORKING, "Forbidden", "Something else was refused.")):
         available = {c.type: c for c in cluster_conditions(full, verdict, w.now)}["Available"]
         assert available.status == "False"
         assert "is full" in available.message
 
 
-def test_a_replica_that_is_repaired_is_told() -> None:
+def test_replica_under_repair_is_reported() -> None:
     w = ready(3)
     verdict = assess(w.facts(), w.memory, None, w.now)
     assert {c.type: c.status for c in cluster_conditions(w.facts(), verdict, w.now)}["ReplicasHealthy"] == "True"
-    facts = _told(w, "orders-2", fault=ReplicaFault("WalMissing", "its WAL is gone", "clone", "in turn"))
+    facts = _with_agent_status(w, "orders-2", fault=ReplicaFault("WalMissing", "its WAL is gone", "clone", "in turn"))
     found = {c.type: c for c in cluster_conditions(facts, verdict, w.now)}["ReplicasHealthy"]
     assert (found.status, found.reason) == ("False", "WalMissing")
     assert found.message == "orders-2: its WAL is gone; remedy: clone (in turn)"
 
 
-def _cut_off(w: World, **said: object) -> ClusterSnapshot:
+def _cut_off(w: World, **fields: object) -> ClusterSnapshot:
     """The primary serves and has no stream to orders-3."""
-    facts = _told(w, "orders-3", streaming=False, **said)
+    facts = _with_agent_status(w, "orders-3", streaming=False, **fields)
     primary = facts.instances[0].agent
     assert primary is not None
     streams = tuple(s for s in primary.streams if s.instance != "orders-3")
@@ -321,7 +327,7 @@ def _cut_off(w: World, **said: object) -> ClusterSnapshot:
     )
 
 
-def test_a_replica_that_the_primary_does_not_reach_is_told() -> None:
+def test_replica_without_a_stream_is_reported() -> None:
     w = ready(3)
     since = w.now - timedelta(days=2)
     facts = _cut_off(w, starved_since=since, ready=False)
@@ -334,21 +340,25 @@ def test_a_replica_that_the_primary_does_not_reach_is_told() -> None:
     assert (found.status, found.reason) == ("False", "NoStream")
     assert found.message.startswith(f"orders-3 has not streamed from orders-1 since {since:%Y-%m-%dT%H:%M:%SZ}")
     assert "5432" in found.message
-    assert _replicas_healthy(_cut_off(w), w) == "True", "it says nothing yet: it copies, or replays what it has"
-    assert _replicas_healthy(_told(w, "orders-3", starved_since=since), w) == "True", "the primary has its stream again"
+    assert _replicas_healthy(_cut_off(w), w) == "True", "no stall is reported while it clones or replays local WAL"
+    assert _replicas_healthy(_with_agent_status(w, "orders-3", starved_since=since), w) == "True", (
+        "the primary has its stream again"
+    )
     w.unready.add("orders-1")
-    assert _replicas_healthy(_told(w, "orders-3", starved_since=since), w) == "True", "there is nobody to stream from"
+    assert _replicas_healthy(_with_agent_status(w, "orders-3", starved_since=since), w) == "True", (
+        "no primary to stream from"
+    )
 
 
-def test_so_is_one_that_does_not_answer_at_all() -> None:
+def test_unresponsive_replica_is_reported_after_a_minute() -> None:
     w = ready(3)
     w.pods["orders-3"] = replace(w.pods["orders-3"], running=False, ready=False, ready_changed=w.now)
-    assert _replicas_healthy(w.facts(), w) == "True", "its Pod may just be replaced"
+    assert _replicas_healthy(w.facts(), w) == "True", "its Pod may be in the middle of a replacement"
     w.now += timedelta(minutes=1)
     assert _replicas_healthy(w.facts(), w) == "False"
 
 
-def test_nor_does_one_get_well_whose_next_pod_does_not_come() -> None:
+def test_replica_with_pending_or_missing_pod_is_reported_after_a_minute() -> None:
     w = ready(3)
     w.memory = replace(w.memory, not_ready_since=w.now)
     w.pods["orders-3"] = Pod("next", "v1", waiting="0/2 nodes are available")
@@ -356,21 +366,21 @@ def test_nor_does_one_get_well_whose_next_pod_does_not_come() -> None:
     del w.pods["orders-3"]
     refused = w.facts()
     for facts in (pending, refused):
-        assert _replicas_healthy(facts, w) == "True", "it may just be replaced"
+        assert _replicas_healthy(facts, w) == "True", "its Pod may be in the middle of a replacement"
     w.now += timedelta(minutes=1)
     for facts in (pending, refused):
         assert _replicas_healthy(facts, w) == "False"
 
 
-def test_one_that_is_replaced_late_in_a_long_update_needs_no_repair() -> None:
+def test_replica_replaced_late_in_a_long_rollout_is_not_unhealthy() -> None:
     w = ready(3)
     placed = cluster_facts.parse_saved_state({"instanceStatuses": [{"name": n, "node": "n"} for n in names(3)]}).placed
     w.memory = replace(w.memory, not_ready_since=w.now - timedelta(minutes=5), placed=placed)
     del w.pods["orders-3"]
-    assert _replicas_healthy(w.facts(), w) == "True", "its Pod went since the last look"
+    assert _replicas_healthy(w.facts(), w) == "True", "its Pod was deleted since the last reconcile"
     w.memory = replace(w.memory, placed=placed - {"orders-3"})
     w.pods["orders-3"] = Pod("next", "v1", created=w.now)
-    assert _replicas_healthy(w.facts(), w) == "True", "nobody has said yet whether it is ready"
+    assert _replicas_healthy(w.facts(), w) == "True", "the new Pod has not reported readiness yet"
     w.now += timedelta(minutes=1)
     assert _replicas_healthy(w.facts(), w) == "False"
 
@@ -380,25 +390,25 @@ def _replicas_healthy(facts: ClusterSnapshot, w: World) -> str:
     return {c.type: c.status for c in cluster_conditions(facts, verdict, w.now)}["ReplicasHealthy"]
 
 
-def test_what_replicas_say_of_an_election_is_in_the_status() -> None:
+def test_election_refusal_from_a_replica_appears_in_the_status() -> None:
     w = ready(3)
     del w.pods["orders-1"]
-    said = "no quorum: 1 of 2 voters answered; orders-2 last seen 12 s ago"
+    refusal = "no quorum: 1 of 2 voters answered; orders-2 last seen 12 s ago"
     facts = w.facts()
-    told = tuple(
-        replace(i, agent=replace(i.agent, refusal=said if i.name == "orders-3" else "")) if i.agent else i
+    instances = tuple(
+        replace(i, agent=replace(i.agent, refusal=refusal if i.name == "orders-3" else "")) if i.agent else i
         for i in facts.instances
     )
-    verdict = assess(replace(facts, instances=told), w.memory, None, w.now)
+    verdict = assess(replace(facts, instances=instances), w.memory, None, w.now)
     assert verdict.reason == "FailingOver"
-    assert f"orders-3 reports: {said}." in verdict.message
-    few = tuple(replace(i, agent=None) if i.name == "orders-2" else i for i in told)
+    assert f"orders-3 reports: {refusal}." in verdict.message
+    few = tuple(replace(i, agent=None) if i.name == "orders-2" else i for i in instances)
     lost = assess(replace(facts, instances=few), w.memory, None, w.now)
     assert lost.reason == "QuorumLost"
-    assert said in lost.message
+    assert refusal in lost.message
 
 
-def test_a_possible_loss_stays_until_somebody_looked_at_it() -> None:
+def test_possible_loss_is_reported_until_acknowledged() -> None:
     w = ready(3)
     assert w.lease is not None
     assert w.lease.holder is not None
@@ -408,25 +418,29 @@ def test_a_possible_loss_stays_until_somebody_looked_at_it() -> None:
     assert found["PossibleLoss"].status == "True"
     assert "at least 2.0 MiB" in found["PossibleLoss"].message
     assert found["SyncDegraded"].status == "True", "the spec asks for quorum"
-    seen = replace(facts, desired=replace(facts.desired, loss_seen="7", asynchronous=True))
-    after = {c.type: c for c in cluster_conditions(seen, Verdict(Readiness.READY, "AllInstancesReady", ""), START)}
+    acknowledged = replace(facts, desired=replace(facts.desired, loss_seen="7", asynchronous=True))
+    after = {
+        c.type: c for c in cluster_conditions(acknowledged, Verdict(Readiness.READY, "AllInstancesReady", ""), START)
+    }
     assert "PossibleLoss" not in after
-    alone = replace(seen, lease=replace(w.lease, mode="alone", voters=(), k=0))
-    told = {c.type: c for c in cluster_conditions(alone, Verdict(Readiness.READY, "AllInstancesReady", ""), START)}
-    assert (told["SyncDegraded"].status, told["SyncDegraded"].reason) == ("True", "Alone")
+    alone = replace(acknowledged, lease=replace(w.lease, mode="alone", voters=(), k=0))
+    when_alone = {
+        c.type: c for c in cluster_conditions(alone, Verdict(Readiness.READY, "AllInstancesReady", ""), START)
+    }
+    assert (when_alone["SyncDegraded"].status, when_alone["SyncDegraded"].reason) == ("True", "Alone")
     assert after["SyncDegraded"].status == "False"
 
 
-def test_a_primary_that_was_lost_after_it_went_on_alone_is_waited_for_and_it_is_said_why() -> None:
+def test_primary_lost_in_mode_alone_is_reported_missing_then_stalled() -> None:
     w = ready(3)
     assert w.lease is not None
     facts = replace(w.facts(), lease=replace(w.lease, mode="alone", voters=(), k=0))
     w.pods = {name: replace(pod, ready=False) for name, pod in w.pods.items()}
     gone = replace(facts, instances=tuple(replace(i, agent=None, pod=w.pods[i.name]) for i in facts.instances))
-    for age, stands, reason in (
+    for age, readiness, reason in (
         (timedelta(0), Readiness.WORKING, "Starting"),
         (timedelta(minutes=2), Readiness.WORKING, "PrimaryMissing"),
         (STALLED_AFTER, Readiness.STALLED, "PrimaryMissing"),
     ):
         verdict = assess(gone, replace(w.memory, down_since=w.now - age), None, w.now)
-        assert (verdict.standing, verdict.reason) == (stands, reason)
+        assert (verdict.standing, verdict.reason) == (readiness, reason)

@@ -1,4 +1,4 @@
-"""A backup that has begun and whose Pod does not: how long others wait behind it."""
+"""How long a backup whose Pod does not start may block other operations."""
 
 from __future__ import annotations
 
@@ -17,8 +17,8 @@ ELSEWHERE = "node(s) didn't match PersistentVolume's node affinity"
 @pytest.mark.parametrize(
     ("given", "phase", "reason", "acts"),
     [
-        pytest.param({"job": job(pending=BEGINS_WITHIN)}, Phase.RUNNING, "Running", "", id="its pod waits"),
-        pytest.param({"job": job(pending=DAY)}, Phase.RUNNING, "Retrying", "drop", id="it waited long enough"),
+        pytest.param({"job": job(pending=BEGINS_WITHIN)}, Phase.RUNNING, "Running", "", id="Pod pending"),
+        pytest.param({"job": job(pending=DAY)}, Phase.RUNNING, "Retrying", "drop", id="pending for too long"),
         pytest.param(
             {
                 "job": job(
@@ -42,10 +42,20 @@ ELSEWHERE = "node(s) didn't match PersistentVolume's node affinity"
             id="the node that has both is full",
         ),
         pytest.param(
-            {"job": job(pending=DAY), "jobs_made": MAX_JOBS}, Phase.FAILED, "NeverStarted", "drop", id="once too often"
+            {"job": job(pending=DAY), "jobs_made": MAX_JOBS},
+            Phase.FAILED,
+            "NeverStarted",
+            "drop",
+            id="too many attempts",
         ),
         pytest.param({"physical": False, "job": job(pending=DAY)}, Phase.RUNNING, "Retrying", "drop", id="logical"),
-        pytest.param({"physical": False, "job": job(pending=MINUTE)}, Phase.RUNNING, "Running", "", id="soon enough"),
+        pytest.param(
+            {"physical": False, "job": job(pending=MINUTE)},
+            Phase.RUNNING,
+            "Running",
+            "",
+            id="logical, within the timeout",
+        ),
         pytest.param(
             {"physical": False, "job": job(pending=MINUTE, waiting=f"0/3 nodes are available: 3 {ELSEWHERE}. no new")},
             Phase.RUNNING,
@@ -58,7 +68,7 @@ ELSEWHERE = "node(s) didn't match PersistentVolume's node affinity"
             Phase.FAILED,
             "NeverStarted",
             "drop",
-            id="a logical one, once too often",
+            id="logical, too many attempts",
         ),
         pytest.param({"job": job(podless=NOW - HOUR)}, Phase.RUNNING, "Retrying", "drop", id="a quota refuses its pod"),
         pytest.param(
@@ -66,22 +76,22 @@ ELSEWHERE = "node(s) didn't match PersistentVolume's node affinity"
             Phase.RUNNING,
             "Running",
             "",
-            id="a drain sent its pod away",
+            id="Pod evicted by a drain",
         ),
         pytest.param(
             {"physical": False, "job": job(pending=DAY), "cluster": None},
             Phase.FAILED,
             "ClusterDeleted",
             "drop",
-            id="nobody is left to be read",
+            id="pending, and the cluster was deleted",
         ),
-        pytest.param({"job_seen": False}, Phase.RUNNING, "Starting", "make", id="its member is there"),
+        pytest.param({"job_seen": False}, Phase.RUNNING, "Starting", "make", id="member available"),
         pytest.param(
             {"job_seen": False, "cluster": replace(CLUSTER, no_member=NO_MEMBER)},
             Phase.RUNNING,
             "NoMember",
             "",
-            id="its member went away",
+            id="member unavailable",
         ),
         pytest.param(
             {"job_seen": False, "cluster": None}, Phase.FAILED, "ClusterDeleted", "", id="its cluster was deleted"
@@ -95,9 +105,7 @@ ELSEWHERE = "node(s) didn't match PersistentVolume's node affinity"
         ),
     ],
 )
-def test_a_backup_that_does_not_begin_is_not_waited_for_without_end(
-    given: Any, phase: Phase, reason: str, acts: str
-) -> None:
+def test_wait_for_a_pending_backup_job_is_bounded(given: Any, phase: Phase, reason: str, acts: str) -> None:
     plan = plan_backup(running(**{"physical": True, **given}))
     assert (plan.phase, plan.verdict.reason) == (phase, reason)
     assert (plan.drop_job, plan.make_job) == (acts == "drop", acts == "make")

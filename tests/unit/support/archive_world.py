@@ -1,4 +1,4 @@
-"""A data directory and a store in memory for tests of the archiver: WAL files that look right, calls that can fail."""
+"""Fakes for archiver tests: a data directory with plausible WAL files, and an in-memory store that can fail."""
 
 from __future__ import annotations
 
@@ -39,7 +39,10 @@ def wal(timeline: int, number: int, *, fill: bytes = b"", system: int = SYSTEM) 
 
 @dataclass
 class MemoryStore:
-    """A store; `faults` are taken one for each call: True fails before it works, None after (its answer is lost)."""
+    """An in-memory store.
+
+    Each call consumes one entry of `faults`: True fails before the operation, and None loses the response after it.
+    """
 
     objects: dict[str, bytes] = field(default_factory=dict)
     order: list[str] = field(default_factory=list)
@@ -49,7 +52,7 @@ class MemoryStore:
     lock: threading.Lock = field(default_factory=threading.Lock)
 
     def _fault(self) -> bool:
-        """Whether the answer gets lost. Raises Unavailable."""
+        """Return whether the response will be lost, or raise Unavailable if the call fails outright."""
         with self.lock:
             self.calls += 1
             fault = self.faults.pop(0) if self.faults else False
@@ -101,11 +104,11 @@ class MemoryStore:
 
 
 def vault(store: MemoryStore, *, keys: tuple[Kek, ...] = (KEY,), system: int = SYSTEM, level: int = 1) -> WalRepository:
-    return WalRepository(store, Keyring(keys, lambda: 1e9), system=system, cluster=CLUSTER, level=level)  # type: ignore[arg-type]  # all it needs of one
+    return WalRepository(store, Keyring(keys, lambda: 1e9), system=system, cluster=CLUSTER, level=level)  # type: ignore[arg-type]  # a partial fake
 
 
 class DataFolder:
-    """A pgdata in which tests play PostgreSQL."""
+    """A data directory in which the test acts as PostgreSQL."""
 
     def __init__(self, root: Path, *, system: int = SYSTEM) -> None:
         self.root = root

@@ -1,4 +1,4 @@
-"""A namespace that is a dict: a cluster, its schedule and its backups, as the reconcilers of backups find them."""
+"""An in-memory namespace with a cluster, its schedule and its backups, for the backup reconcilers."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ def store(name: str) -> Object:
 
 
 class Namespace:
-    """As much of an API server as the reconcilers of backups ask for."""
+    """The subset of the API server that the backup reconcilers use."""
 
     def __init__(self, *objects: Object) -> None:
         self.found = {(o["kind"], o["metadata"]["name"]): o for o in objects}
@@ -67,7 +67,7 @@ class Namespace:
         )
 
     def end_job(self, result: Result) -> None:
-        """The only Job ends with this word."""
+        """Complete the only Job with the given result."""
         (job,) = (o for (kind, _), o in self.found.items() if kind == "Job")
         job["status"] = {"conditions": [{"type": "Complete", "status": "True"}]}
         ended = {"name": CONTAINER, "state": {"terminated": {"message": result.to_json()}}}
@@ -75,7 +75,7 @@ class Namespace:
         self.found["Pod", "pod"] = pod
 
     def task(self) -> JobSpec:
-        """What the only Job is told."""
+        """Return the spec that was passed to the only Job."""
         (job,) = (o for (kind, _), o in self.found.items() if kind == "Job")
         env = job["spec"]["template"]["spec"]["containers"][0]["env"]
         return JobSpec.from_json(next(e["value"] for e in env if e["name"] == "MATRIARCH_JOB"))
@@ -105,7 +105,7 @@ def schedule(**spec: Any) -> Object:
 
 
 def backup(days_ago: int, *, of: str | None = "nightly", where: str = "near", **status: Any) -> Object:
-    """A complete one, whose id is `id<days_ago>aa`."""
+    """Return a complete Backup with the ID `id<days_ago>aa`."""
     made = NOW - timedelta(days=days_ago)
     chosen = f"id{days_ago}aa"
     at = f"{made:%Y-%m-%dT%H:%M:%SZ}"

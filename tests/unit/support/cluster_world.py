@@ -1,7 +1,7 @@
-"""A small world for the controller's decisions: volumes, Pods and agents that do what theirs do, one step at a time.
+"""A simulated cluster for the controller's decisions, with volumes, Pods and agents that advance step by step.
 
-It keeps the rules of the Lease (who may be removed, who leads) as the agents keep them, so that tests can interrupt a
-plan after any action, change the wish at any moment, and look whether it ends as wished without breaking a rule.
+The simulated agents obey the Lease's rules on membership and leadership. Tests can interrupt a plan after any action,
+change the spec at any time, and check that the cluster converges without breaking a rule.
 """
 
 from __future__ import annotations
@@ -54,7 +54,7 @@ def names(count: int) -> tuple[str, ...]:
 
 @dataclass
 class World:
-    """`image` is what the wanted Pods are hashed from; `old_parameters` are instances that wait for a restart."""
+    """The cluster's state. `image` stands in for the desired Pod hash; `pending` has settings awaiting a restart."""
 
     desired: DesiredCluster
     image: str = "v1"
@@ -76,7 +76,7 @@ class World:
         self.serial += 1
         return f"uid-{self.serial}"
 
-    # --- what is seen -----------------------------------------------------------------------------------------
+    # --- observed state ---------------------------------------------------------------------------------------
 
     @property
     def holder(self) -> str | None:
@@ -104,14 +104,16 @@ class World:
         pod = self.pods.get(name)
         if pod is None or not pod.running or pod.terminating:
             return None
-        mine = self.lease is not None and self.lease.holder == Member(name, self.members.get(name, ""))
-        streams = tuple(Stream(v.instance, v.incarnation, "streaming", 0) for v in self.streaming()) if mine else ()
+        is_holder = self.lease is not None and self.lease.holder == Member(name, self.members.get(name, ""))
+        streams = (
+            tuple(Stream(v.instance, v.incarnation, "streaming", 0) for v in self.streaming()) if is_holder else ()
+        )
         up = self.up(name)
         return Agent(
-            role=("primary" if mine else "replica") if up else "none",
+            role=("primary" if is_holder else "replica") if up else "none",
             state="running" if up else "starting",
             ready=up,
-            gate_open=mine and self.open(),
+            gate_open=is_holder and self.open(),
             incarnation=self.members.get(name, ""),
             streaming=any(v.instance == name for v in self.streaming()),
             pending=self.pending.get(name, {}) if up else {},
@@ -131,10 +133,10 @@ class World:
             memory=self.memory,
         )
 
-    # --- what the controller does -----------------------------------------------------------------------------
+    # --- controller actions -----------------------------------------------------------------------------------
 
     def reconcile(self, stop_after: int | None = None) -> Plan:
-        """One round; `stop_after` actions the controller dies: neither the rest nor the status is written."""
+        """Reconcile once. With `stop_after`, crash after that many actions, without writing the status."""
         plan = decide(self.facts(), self.now)
         actions = plan.actions if stop_after is None else plan.actions[:stop_after]
         for action in actions:
@@ -194,25 +196,25 @@ class World:
                 pass
 
     def hand_over(self, to: str) -> None:
-        """A switchover succeeds when the heir streams; else the holder goes on."""
+        """Switch over if the target is streaming. Otherwise the primary stays."""
         lease = self.lease
         assert lease is not None
-        heir = next((v for v in self.streaming() if v.instance == to), None)
-        if heir is not None:
+        target = next((v for v in self.streaming() if v.instance == to), None)
+        if target is not None:
             old = self.holder
-            named = lease_changes.set_switchover_target(lease, heir, CleanStop(lease.claimed, 1))
+            named = lease_changes.set_switchover_target(lease, target, CleanStop(lease.claimed, 1))
             self.lease = lease_changes.complete_switchover(named, lease.epoch + 1, WalPosition(lease.claimed, 1), "n")
             self.pending.pop(old or "", None)  # its server was stopped and started
 
-    # --- what everybody else does -----------------------------------------------------------------------------
+    # --- kubelet and agents -----------------------------------------------------------------------------------
 
     def tick(self) -> None:
-        """A second passes: the kubelet and the agents do their parts."""
+        """Advance the kubelet and the agents by one second."""
         self.now += timedelta(seconds=1)
         for name, pod in list(self.pods.items()):
             if pod.terminating:
                 del self.pods[name]
-                self.pending.pop(name, None)  # whatever starts next starts with what is wanted
+                self.pending.pop(name, None)  # the next Pod starts with the desired settings
             elif not pod.running and pod.hash not in self.stuck:
                 self.pods[name] = replace(pod, running=True, node="n", ip="10.0.0.1", ready_changed=self.now)
             else:
@@ -243,7 +245,7 @@ class World:
                 replaces = lease.holder is not None
                 if replaces:
                     self.serial += 1
-                    self.members = {lease.bootstrap: f"{self.serial:04x}r"}  # the others clone anew
+                    self.members = {lease.bootstrap: f"{self.serial:04x}r"}  # the replicas are re-cloned
                 me = Member(lease.bootstrap, self.members[lease.bootstrap])
                 self.lease = lease_changes.bootstrapped(
                     lease, me, f"system-{self.serial}" if replaces else "sysid", "n"
@@ -254,9 +256,9 @@ class World:
             return
         voters = {v for v in lease.voters if v.instance not in lease.leaving}
         voters = {v for v in voters if self.members.get(v.instance, v.incarnation) == v.incarnation}  # replaced volumes
-        wanted = set(self.desired.instances) - set(self.desired.nonvoting) - set(lease.leaving)
+        eligible = set(self.desired.instances) - set(self.desired.nonvoting) - set(lease.leaving)
         for name, incarnation in self.members.items():
-            if name != self.holder and self.up(name) and name in wanted:
+            if name != self.holder and self.up(name) and name in eligible:
                 voters.add(Member(name, incarnation))
         if voters and (self.desired.number or self.holder not in self.desired.instances):
             k = max(1, min(self.desired.number or 1, len(voters)))
@@ -276,7 +278,7 @@ class World:
             self.lease = lease_changes.taken_over(lease, alive[0], lease.epoch + 1, WalPosition(lease.claimed, 1), "n")
 
     def settle(self, rounds: int = 400) -> Plan:
-        """Let everybody do their part until nothing is left to do."""
+        """Reconcile and tick until the cluster is ready and no action is left, for at most `rounds` rounds."""
         plan = decide(self.facts(), self.now)
         for _ in range(rounds):
             plan = self.reconcile()
@@ -286,14 +288,14 @@ class World:
         return plan
 
 
-def world(count: int = 3, **wish: object) -> World:
+def world(count: int = 3, **desired: object) -> World:
     number = count // 2 if count > 1 else 0
-    fields: dict[str, object] = {"number": max(1, number) if count > 1 else 0, "storage": SIZE, **wish}
-    return World(DesiredCluster("orders", names(count), **fields))  # type: ignore[arg-type]  # fields of Wish by name
+    fields: dict[str, object] = {"number": max(1, number) if count > 1 else 0, "storage": SIZE, **desired}
+    return World(DesiredCluster("orders", names(count), **fields))  # type: ignore[arg-type]  # fields passed by name
 
 
-def ready(count: int = 3, **wish: object) -> World:
-    w = world(count, **wish)
+def ready(count: int = 3, **desired: object) -> World:
+    w = world(count, **desired)
     plan = w.settle()
     assert plan.verdict.standing is Readiness.READY, plan.verdict
     w.log.clear()

@@ -74,7 +74,7 @@ class Api:
 
 
 class Beats:
-    """What this member hears of the others."""
+    """A fake heartbeat with this member's view of its peers."""
 
     def __init__(self) -> None:
         self.view = HeartbeatView(1, started=1)
@@ -116,7 +116,7 @@ class Postgres(FakeServer):
 
 
 class Herd:
-    """B and C; A is gone. `now` is the clock of both."""
+    """The standbys B and C after the loss of primary A. They share the clock `now`."""
 
     def __init__(self, monkeypatch: pytest.MonkeyPatch, state: LeaseState, **lsn: int) -> None:
         self.now = 1000 * SECOND
@@ -127,7 +127,7 @@ class Herd:
         self.silent: set[str] = set()
 
     def _member(self, me: Member, lsn: int) -> Instance:
-        made = Instance(
+        member = Instance(
             SimpleNamespace(instance=me.instance, cluster="orders", namespace="prod"),  # type: ignore[arg-type]
             SimpleNamespace(write_promise=lambda _: None),  # type: ignore[arg-type]
             self.api,  # type: ignore[arg-type]
@@ -142,8 +142,8 @@ class Herd:
             server_role="standby",
             election=ElectionState(quiet_since=1),
         )
-        made.leases.observe(self.api.object)
-        return made
+        member.leases.observe(self.api.object)
+        return member
 
     async def post(self, to: str, path: str, body: Mapping[str, Any], *, timeout: float = 1.0) -> dict[str, Any]:
         if to not in self.members or to in self.silent:

@@ -1,4 +1,4 @@
-"""One Restore's facts for the tests of its decisions: what they are where a test says nothing of them."""
+"""Default facts for the tests of the Restore planner."""
 
 from __future__ import annotations
 
@@ -45,7 +45,7 @@ WRONG_KEY = Result(ok=False, reason="WrongKey", message="The backup is encrypted
 
 
 def before(mode: Mode, step: RestoreStep) -> dict[RestoreStep, StepState]:
-    """All steps before `step` are done and it is at work."""
+    """Return step states in which `step` is running and all earlier steps are done."""
     steps = STEPS[mode]
     return dict.fromkeys(steps[: steps.index(step)], StepState.DONE) | {step: StepState.RUNNING}
 

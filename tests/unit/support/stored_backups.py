@@ -1,4 +1,4 @@
-"""A store in a folder with whole backups of any age in it, as Jobs might have made them."""
+"""A local store with complete backups of any age, as backup Jobs would write them."""
 
 from __future__ import annotations
 
@@ -42,7 +42,7 @@ def store(tmp_path: Path) -> LocalDirectory:
 def add(
     store: LocalDirectory, age_days: float, *, key: Kek | None = KEY, text: bytes = b"SELECT 1;\n", **more: Any
 ) -> Manifest:
-    """A whole backup that a Job might have made so long ago."""
+    """Add a complete backup of the given age."""
     finished = datetime.now(UTC) - timedelta(days=age_days)
     name = BackupName(finished, names.new_id())
     path = f"logical/{name.file(compressed=True, encrypted=key is not None)}"
@@ -83,6 +83,6 @@ def files(store: LocalDirectory) -> set[str]:
 
 
 def let_open(store: LocalDirectory, made: Manifest, old: Kek, new: Kek) -> None:
-    """As a rotation does with one backup."""
+    """Add a slot for the new key to one backup, as a key rotation does."""
     assert made.body.encryption is not None
     add_slot(store, made.body.name, made.body.encryption.dek, made.body.encryption.slots, (old,), new)

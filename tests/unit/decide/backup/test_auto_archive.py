@@ -1,4 +1,4 @@
-"""An archive that nobody asked for: it begins with a physical backup, proves itself or is given up, and then stays."""
+"""Automatic WAL archiving starts with a physical backup. It is abandoned if it never works, and kept once it has."""
 
 from __future__ import annotations
 
@@ -22,80 +22,85 @@ MAIN = AutoArchiveState(store="main")
 NEW = AutoArchiveState(store="main", since=NOW)
 
 
-def look(**changes: Any) -> AutoArchiveFacts:
+def observe(**changes: Any) -> AutoArchiveFacts:
     return AutoArchiveFacts(**{"now": NOW, "buckets": ("main", "far"), "default": "main", "backup": None, **changes})
 
 
 @pytest.mark.parametrize(
-    ("begun", "seen", "after"),
+    ("state", "facts", "after"),
     [
-        pytest.param(None, look(), None, id="logical backups alone"),
-        pytest.param(None, look(backup=BEFORE), NEW, id="the first physical one"),
-        pytest.param(None, look(backup=BEFORE, default=None), None, id="the first store is a volume"),
-        pytest.param(None, look(backup=BEFORE, pressure=True), None, id="not onto a full volume"),
-        pytest.param(MAIN, look(), MAIN, id="nothing to store yet"),
-        pytest.param(MAIN, look(failing=True), AutoArchiveState(store="main", failing_since=NOW), id="on trial"),
+        pytest.param(None, observe(), None, id="logical backups alone"),
+        pytest.param(None, observe(backup=BEFORE), NEW, id="first physical backup"),
+        pytest.param(None, observe(backup=BEFORE, default=None), None, id="the first store is a volume"),
+        pytest.param(None, observe(backup=BEFORE, pressure=True), None, id="not started under volume pressure"),
+        pytest.param(MAIN, observe(), MAIN, id="nothing to store yet"),
+        pytest.param(MAIN, observe(failing=True), AutoArchiveState(store="main", failing_since=NOW), id="on trial"),
         pytest.param(
             AutoArchiveState(store="main", failing_since=LONG_AGO),
-            look(stored=True),
+            observe(stored=True),
             AutoArchiveState(store="main", proven=True),
-            id="late, but it works",
+            id="works after a long failure",
         ),
-        pytest.param(AutoArchiveState(store="main", failing_since=LONG_AGO), look(), MAIN, id="it fails no more"),
+        pytest.param(AutoArchiveState(store="main", failing_since=LONG_AGO), observe(), MAIN, id="no longer failing"),
         pytest.param(
             AutoArchiveState(store="main", failing_since=LONG_AGO),
-            look(failing=True, problem="Access denied."),
+            observe(failing=True, problem="Access denied."),
             AutoArchiveState(store="main", failing_since=LONG_AGO, gave_up=NOW, why="Access denied."),
-            id="it never worked",
+            id="never worked",
         ),
         pytest.param(
             MAIN,
-            look(failing=True, pressure=True, problem="No answer."),
+            observe(failing=True, pressure=True, problem="No answer."),
             AutoArchiveState(store="main", failing_since=NOW, gave_up=NOW, why="No answer."),
-            id="a volume fills with what it can't store",
+            id="unarchived WAL fills the volume",
         ),
         pytest.param(
             AutoArchiveState(store="main", gave_up=BEFORE),
-            look(backup=LONG_AGO),
+            observe(backup=LONG_AGO),
             AutoArchiveState(store="main", gave_up=BEFORE),
-            id="the same backup does not try it again",
+            id="same backup does not trigger a retry",
         ),
         pytest.param(
-            AutoArchiveState(store="main", gave_up=LONG_AGO), look(backup=BEFORE), NEW, id="the next one does"
+            AutoArchiveState(store="main", gave_up=LONG_AGO),
+            observe(backup=BEFORE),
+            NEW,
+            id="next backup triggers a retry",
         ),
         pytest.param(
             AutoArchiveState(store="far", proven=True),
-            look(backup=BEFORE),
+            observe(backup=BEFORE),
             AutoArchiveState(store="far", proven=True),
-            id="another store was put in front",
+            id="another store became the first",
         ),
         pytest.param(
             AutoArchiveState(store="gone", proven=True),
-            look(failing=True),
+            observe(failing=True),
             AutoArchiveState(store="gone", proven=True),
-            id="its store was taken away, perhaps for a minute",
+            id="store removed, perhaps briefly",
         ),
         pytest.param(
             AutoArchiveState(store="gone", proven=True),
-            look(stored=True),
+            observe(stored=True),
             AutoArchiveState(store="main", proven=True),
-            id="and it works in another one",
+            id="store removed and another one works",
         ),
-        pytest.param(AutoArchiveState(store="gone"), look(), None, id="before it ever worked"),
-        pytest.param(AutoArchiveState(store="gone"), look(backup=BEFORE), NEW, id="and there is a new one"),
+        pytest.param(AutoArchiveState(store="gone"), observe(), None, id="store removed before it worked"),
         pytest.param(
-            AutoArchiveState(store="main", proven=True), look(buckets=(), default=None), None, id="switched off"
+            AutoArchiveState(store="gone"), observe(backup=BEFORE), NEW, id="store removed and a new backup exists"
+        ),
+        pytest.param(
+            AutoArchiveState(store="main", proven=True), observe(buckets=(), default=None), None, id="switched off"
         ),
     ],
 )
-def test_what_is_remembered(
-    begun: AutoArchiveState | None, seen: AutoArchiveFacts, after: AutoArchiveState | None
+def test_state_transitions(
+    state: AutoArchiveState | None, facts: AutoArchiveFacts, after: AutoArchiveState | None
 ) -> None:
-    assert step(begun, seen, can_begin=True) == after
+    assert step(state, facts, can_begin=True) == after
 
 
-def test_what_it_needs_is_missing() -> None:
-    assert step(None, look(backup=BEFORE), can_begin=False) is None
+def test_archiving_does_not_start_without_its_prerequisites() -> None:
+    assert step(None, observe(backup=BEFORE), can_begin=False) is None
 
 
 @given(
@@ -106,17 +111,17 @@ def test_what_it_needs_is_missing() -> None:
         max_size=30,
     )
 )
-def test_an_archive_that_worked_goes_on_while_its_store_is_there(
-    looks: list[tuple[int, bool, bool, bool, Any]],
+def test_proven_archive_continues_while_its_store_exists(
+    polls: list[tuple[int, bool, bool, bool, Any]],
 ) -> None:
-    """Whatever becomes of backups, archivers and the order of stores: where it stops there is a hole."""
-    begun = AutoArchiveState(store="main", proven=True)
+    """Backups, archiver failures and the order of stores must not stop it, because that would leave a WAL gap."""
+    state = AutoArchiveState(store="main", proven=True)
     now = NOW
-    for wait, failing, pressure, can, default in looks:
+    for wait, failing, pressure, can, default in polls:
         now += timedelta(seconds=wait)
-        seen = look(now=now, failing=failing, pressure=pressure, default=default, backup=now if can else None)
-        after = step(begun, seen, can_begin=can)
-        assert after == begun
+        facts = observe(now=now, failing=failing, pressure=pressure, default=default, backup=now if can else None)
+        after = step(state, facts, can_begin=can)
+        assert after == state
 
 
 S3 = {"bucket": "backups", "credentials": {"secretName": "s3"}}
@@ -139,7 +144,7 @@ def cluster(archive: dict[str, Any] | None, *stores: int, asked: dict[str, Any] 
 
 
 def archives_to(c: DatabaseCluster) -> tuple[str, bool] | None:
-    """Store, and whether nothing is archived yet."""
+    """Return the archive's store and whether archiving has yet to start."""
     found: ClusterDefaults = with_effective_archive(c, fill("orders", c.spec))
     return (found.wal_archive.name, found.wal_archive.waits) if found.wal_archive is not None else None
 
@@ -149,21 +154,25 @@ def archives_to(c: DatabaseCluster) -> tuple[str, bool] | None:
     [
         pytest.param(cluster(None, 0, 1), ("main", True), id="ready"),
         pytest.param(cluster(None, 2, 0), None, id="backups go to a volume"),
-        pytest.param(cluster({"store": "main"}, 0, 1), ("main", False), id="begun"),
-        pytest.param(cluster({"store": "main", "proven": True}, 2, 1, 0), ("main", False), id="it keeps its store"),
-        pytest.param(cluster({"store": "main", "proven": True}, 1), ("far", False), id="its store was taken away"),
-        pytest.param(cluster({"store": "main", "proven": True}, 2, 1), ("far", False), id="and a volume put in front"),
-        pytest.param(cluster({"store": "main"}, 1), ("far", True), id="taken away before it worked"),
+        pytest.param(cluster({"store": "main"}, 0, 1), ("main", False), id="started"),
+        pytest.param(cluster({"store": "main", "proven": True}, 2, 1, 0), ("main", False), id="keeps its store"),
+        pytest.param(cluster({"store": "main", "proven": True}, 1), ("far", False), id="store removed"),
+        pytest.param(
+            cluster({"store": "main", "proven": True}, 2, 1), ("far", False), id="store removed and a volume is first"
+        ),
+        pytest.param(cluster({"store": "main"}, 1), ("far", True), id="store removed before it worked"),
         pytest.param(cluster({"store": "main", "proven": True}, 2), None, id="no bucket is left"),
         pytest.param(
-            cluster({"store": "main", "proven": True}, 1, 0, asked={}), ("main", False), id="asked for without a store"
+            cluster({"store": "main", "proven": True}, 1, 0, asked={}), ("main", False), id="requested without a store"
         ),
-        pytest.param(cluster({"store": "far"}, 0, 1, asked={"store": "main"}), ("main", False), id="the spec first"),
+        pytest.param(
+            cluster({"store": "far"}, 0, 1, asked={"store": "main"}), ("main", False), id="spec takes precedence"
+        ),
         pytest.param(cluster({"store": "main"}, 0, asked={"enabled": False}), None, id="switched off"),
-        pytest.param(cluster({"store": "main", "gaveUpAt": "2026-03-01T12:00:00Z"}, 0), ("main", True), id="given up"),
+        pytest.param(cluster({"store": "main", "gaveUpAt": "2026-03-01T12:00:00Z"}, 0), ("main", True), id="abandoned"),
     ],
 )
-def test_where_wal_goes(found: DatabaseCluster, archives: tuple[str, bool] | None) -> None:
+def test_effective_archive_store(found: DatabaseCluster, archives: tuple[str, bool] | None) -> None:
     assert archives_to(found) == archives
     by_backups = for_backups(found, fill("orders", found.spec)).wal_archive
     assert (by_backups.name if by_backups is not None else None) == (
@@ -171,7 +180,7 @@ def test_where_wal_goes(found: DatabaseCluster, archives: tuple[str, bool] | Non
     )
 
 
-def test_who_was_given_up_is_told_until_it_is_mended_or_switched_off() -> None:
+def test_abandoned_archive_is_reported_until_fixed_or_disabled() -> None:
     given_up = {"store": "main", "gaveUpAt": "2026-03-01T12:00:00Z", "message": "Access denied."}
     assert abandon_reason(cluster(given_up, 0)) == "Access denied."
     assert abandon_reason(cluster(given_up, 0, asked={"enabled": False})) == ""
@@ -180,16 +189,16 @@ def test_who_was_given_up_is_told_until_it_is_mended_or_switched_off() -> None:
     assert abandon_reason(cluster(None, 0)) == ""
 
 
-def test_one_that_an_earlier_version_was_asked_for_goes_on_without_being_asked() -> None:
-    """Who upgrades and takes walArchive out of the spec at once finds it going on by itself, as the docs say."""
-    for store, goes_on in ((None, "main"), ("far", "far")):
-        said = WalArchiveStatus(store=store, last_stored_at="2026-03-01T12:00:00Z")
+def test_archive_enabled_under_older_version_continues_automatically() -> None:
+    """As documented, archiving continues if the user upgrades and removes walArchive from the spec at once."""
+    for store, expected_store in ((None, "main"), ("far", "far")):
+        archive_status = WalArchiveStatus(store=store, last_stored_at="2026-03-01T12:00:00Z")
         found = cluster(None, 0, 1)
-        found = found.model_copy(update={"status": found.status.model_copy(update={"wal_archive": said})})
-        assert archives_to(found) == (goes_on, False)
+        found = found.model_copy(update={"status": found.status.model_copy(update={"wal_archive": archive_status})})
+        assert archives_to(found) == (expected_store, False)
 
 
-def test_a_cluster_that_is_made_while_the_former_one_s_data_goes_begins_anew() -> None:
+def test_cluster_recreated_during_erasure_does_not_inherit_the_archive() -> None:
     notes = {"matriarch.dev/archives-to": "far", "matriarch.dev/erasing": "true"}
     found = cluster(None, 0, 1)
     wal = with_effective_archive(found, fill("orders", found.spec), notes).wal_archive
@@ -200,11 +209,13 @@ def test_a_cluster_that_is_made_while_the_former_one_s_data_goes_begins_anew() -
 @pytest.mark.parametrize(
     ("status", "archives"),
     [
-        pytest.param(None, ("far", False), id="made again over its volumes"),
-        pytest.param({"store": "main"}, ("main", False), id="the status first"),
+        pytest.param(None, ("far", False), id="recreated on existing volumes"),
+        pytest.param({"store": "main"}, ("main", False), id="status takes precedence"),
     ],
 )
-def test_the_lease_remembers_where_wal_went(status: dict[str, Any] | None, archives: tuple[str, bool]) -> None:
+def test_archive_store_is_recovered_from_the_lease_annotation(
+    status: dict[str, Any] | None, archives: tuple[str, bool]
+) -> None:
     found = cluster(status, 0, 1)
     wal = with_effective_archive(found, fill("orders", found.spec), {"matriarch.dev/archives-to": "far"}).wal_archive
     assert wal is not None

@@ -14,7 +14,7 @@ from matriarch.controller.backup.source_members import candidate
 from matriarch.decide.backup.backup_source import SourceCandidate, choose
 from matriarch.decide.verdict import Readiness, Verdict
 
-LEADER = SourceCandidate(name="orders-1", role="primary", ready=True)
+PRIMARY = SourceCandidate(name="orders-1", role="primary", ready=True)
 TWO = SourceCandidate(name="orders-2", role="replica", ready=True, voter=True, lag_bytes=500, lag_seconds=0.1)
 THREE = replace(TWO, name="orders-3", lag_bytes=100)
 READER = replace(TWO, name="orders-4", voter=False, lag_bytes=9000)
@@ -23,26 +23,28 @@ READER = replace(TWO, name="orders-4", voter=False, lag_bytes=9000)
 @pytest.mark.parametrize(
     ("members", "number", "primary", "expected"),
     [
-        pytest.param((LEADER, TWO, THREE), 1, False, "orders-3", id="the one with the least lag"),
-        pytest.param((LEADER, TWO, replace(THREE, ready=False)), 1, False, "orders-2", id="a healthy one"),
-        pytest.param((LEADER, TWO, THREE, READER), 2, False, "orders-4", id="no commit waits for it"),
-        pytest.param((LEADER, TWO, THREE, READER), 1, False, "orders-3", id="one voter can be spared"),
-        pytest.param((LEADER, TWO), 1, False, "orders-2", id="the only one, rather than the primary"),
-        pytest.param((LEADER, TWO, replace(THREE, near=False)), 1, False, "orders-2", id="beside the store"),
-        pytest.param((LEADER, replace(TWO, near=False)), 1, False, "orders-2", id="the store's node has the primary"),
-        pytest.param((LEADER, replace(TWO, delayed=True)), 1, False, "orders-1", id="not a delayed one"),
-        pytest.param((LEADER, replace(TWO, lag_seconds=61.0)), 1, False, "orders-1", id="not one far behind"),
-        pytest.param((LEADER, replace(TWO, lag_bytes=None)), 1, False, "orders-2", id="lag not known"),
-        pytest.param((LEADER, replace(TWO, claim=False)), 1, False, "orders-1", id="its volume goes"),
-        pytest.param((LEADER, TWO), 1, True, "orders-1", id="asked for the primary"),
-        pytest.param((replace(LEADER, ready=False), TWO), 1, True, "NoMember", id="the primary is away"),
-        pytest.param((replace(LEADER, ready=False),), 0, False, "NoMember", id="nobody is ready"),
-        pytest.param((), 0, False, "NoMember", id="nobody"),
-        pytest.param((replace(LEADER, shared=False),), 0, False, "VolumeNotShared", id="ReadWriteOncePod"),
-        pytest.param((LEADER, replace(TWO, shared=False)), 1, False, "orders-1", id="one of them ReadWriteOncePod"),
+        pytest.param((PRIMARY, TWO, THREE), 1, False, "orders-3", id="least lag"),
+        pytest.param((PRIMARY, TWO, replace(THREE, ready=False)), 1, False, "orders-2", id="ready replica"),
+        pytest.param((PRIMARY, TWO, THREE, READER), 2, False, "orders-4", id="nonvoter does not delay commits"),
+        pytest.param((PRIMARY, TWO, THREE, READER), 1, False, "orders-3", id="one voter can be spared"),
+        pytest.param((PRIMARY, TWO), 1, False, "orders-2", id="only replica before the primary"),
+        pytest.param((PRIMARY, TWO, replace(THREE, near=False)), 1, False, "orders-2", id="on the store's node"),
+        pytest.param((PRIMARY, replace(TWO, near=False)), 1, False, "orders-2", id="the store's node has the primary"),
+        pytest.param((PRIMARY, replace(TWO, delayed=True)), 1, False, "orders-1", id="not a delayed one"),
+        pytest.param((PRIMARY, replace(TWO, lag_seconds=61.0)), 1, False, "orders-1", id="not one far behind"),
+        pytest.param((PRIMARY, replace(TWO, lag_bytes=None)), 1, False, "orders-2", id="lag not known"),
+        pytest.param((PRIMARY, replace(TWO, claim=False)), 1, False, "orders-1", id="terminating PVC"),
+        pytest.param((PRIMARY, TWO), 1, True, "orders-1", id="primary requested"),
+        pytest.param((replace(PRIMARY, ready=False), TWO), 1, True, "NoMember", id="primary unavailable"),
+        pytest.param((replace(PRIMARY, ready=False),), 0, False, "NoMember", id="no ready member"),
+        pytest.param((), 0, False, "NoMember", id="no members"),
+        pytest.param((replace(PRIMARY, shared=False),), 0, False, "VolumeNotShared", id="ReadWriteOncePod"),
+        pytest.param((PRIMARY, replace(TWO, shared=False)), 1, False, "orders-1", id="one of them ReadWriteOncePod"),
     ],
 )
-def test_which_member_is_read(members: tuple[SourceCandidate, ...], number: int, primary: bool, expected: str) -> None:
+def test_backup_source_preference(
+    members: tuple[SourceCandidate, ...], number: int, primary: bool, expected: str
+) -> None:
     found = choose(members, number=number, primary=primary)
     assert (found.reason if isinstance(found, Verdict) else found) == expected
     if isinstance(found, Verdict):
@@ -50,19 +52,19 @@ def test_which_member_is_read(members: tuple[SourceCandidate, ...], number: int,
 
 
 def test_another_attempt_takes_another_member_and_the_primary_last() -> None:
-    members = (LEADER, TWO, replace(TWO, name="orders-3"))
+    members = (PRIMARY, TWO, replace(TWO, name="orders-3"))
     tried = [choose(members, number=1, primary=False, attempt=n) for n in range(1, 5)]
     assert tried == ["orders-2", "orders-3", "orders-1", "orders-2"]
     assert choose(members, number=1, primary=True, attempt=2) == "orders-1"
 
 
-def test_where_the_primary_alone_is_beside_the_store_it_comes_second() -> None:
+def test_primary_is_tried_second_if_only_it_is_near_the_store() -> None:
     far = replace(TWO, near=False)
-    members = (LEADER, far, replace(far, name="orders-3"), replace(far, name="orders-4"))
+    members = (PRIMARY, far, replace(far, name="orders-3"), replace(far, name="orders-4"))
     tried = [choose(members, number=1, primary=False, attempt=n) for n in range(1, 6)]
     assert tried == ["orders-2", "orders-1", "orders-3", "orders-4", "orders-2"]
-    nobody = tuple(replace(m, near=False) for m in members)
-    assert choose(nobody, number=1, primary=False, attempt=2) == "orders-3"
+    all_far = tuple(replace(m, near=False) for m in members)
+    assert choose(all_far, number=1, primary=False, attempt=2) == "orders-3"
 
 
 MEMBERS = st.lists(
@@ -84,7 +86,7 @@ MEMBERS = st.lists(
 
 
 @given(MEMBERS, st.integers(0, 2), st.booleans())
-def test_what_is_chosen_can_be_read(members: list[SourceCandidate], number: int, primary: bool) -> None:
+def test_chosen_member_is_always_readable(members: list[SourceCandidate], number: int, primary: bool) -> None:
     found = choose(members, number=number, primary=primary)
     if isinstance(found, Verdict):
         assert not any(c.ready and c.claim and c.shared and c.role == "primary" for c in members)
@@ -105,7 +107,7 @@ def test_what_is_chosen_can_be_read(members: list[SourceCandidate], number: int,
         ({"metadata": {"deletionTimestamp": "2026-03-01T02:00:00Z"}, "spec": {}}, (False, True)),
     ],
 )
-def test_a_member_s_volume(claim: Any, expected: tuple[bool, bool]) -> None:
+def test_candidate_reflects_the_state_and_access_mode_of_its_pvc(claim: Any, expected: tuple[bool, bool]) -> None:
     found = candidate(InstanceStatus(name="orders-1", ready=True), claim, delayed=False)
     assert (found.claim, found.shared) == expected
 
@@ -115,11 +117,13 @@ def test_a_member_s_volume(claim: Any, expected: tuple[bool, bool]) -> None:
     [
         pytest.param("a", "a", True, id="the same node"),
         pytest.param("a", "b", False, id="another node"),
-        pytest.param("a", None, True, id="the store's volume is bound to none yet, or is none"),
-        pytest.param(None, "b", True, id="the member's is bound to none"),
+        pytest.param("a", None, True, id="store is unbound or not a volume"),
+        pytest.param(None, "b", True, id="member's volume is unbound"),
     ],
 )
-def test_who_is_near_the_store(member: str | None, store: str | None, near: bool) -> None:
+def test_member_is_near_unless_bound_to_another_node_than_the_store(
+    member: str | None, store: str | None, near: bool
+) -> None:
     def claim(node: str | None) -> dict[str, Any]:
         annotations = {"volume.kubernetes.io/selected-node": node} if node else {}
         return {"metadata": {"name": "x", "annotations": annotations}, "spec": {"accessModes": ["ReadWriteOnce"]}}

@@ -1,4 +1,4 @@
-"""Chains of incremental backups: which parent, which WAL, which are sound, and in which order they go."""
+"""Chains of incremental backups: choice of parent, required WAL, restorability and deletion order."""
 
 from __future__ import annotations
 
@@ -34,43 +34,47 @@ SECOND = replace(SOURCE, timeline=2, line=(Switch(2, 1, 2000),))
 
 
 @pytest.mark.parametrize(
-    ("parent", "source", "why"),
+    ("parent", "source", "fragment"),
     [
         pytest.param({}, SOURCE, None, id="the same timeline"),
-        pytest.param({}, SECOND, None, id="a timeline that came out of it"),
+        pytest.param({}, SECOND, None, id="descendant timeline"),
         pytest.param({"stop": 2000}, SECOND, None, id="up to the switch"),
         pytest.param({"stop": 2001}, SECOND, "did not come out of", id="past the switch"),
-        pytest.param({"timeline": 3}, SECOND, "did not come out of", id="a timeline that nobody here knows"),
+        pytest.param({"timeline": 3}, SECOND, "did not come out of", id="unknown timeline"),
         pytest.param({"timeline": 2}, SOURCE, "did not come out of", id="a later timeline, after a restore"),
         pytest.param({"system": "8"}, SOURCE, "of system 8", id="another system"),
-        pytest.param({"encrypted": False}, SOURCE, "not encrypted", id="in the clear"),
-        pytest.param({}, replace(SOURCE, encrypted=False), "is encrypted", id="it is encrypted, this is not to be"),
+        pytest.param({"encrypted": False}, SOURCE, "not encrypted", id="unencrypted parent"),
+        pytest.param({}, replace(SOURCE, encrypted=False), "is encrypted", id="encrypted parent, unencrypted backup"),
         pytest.param({"checksums": False}, SOURCE, "checksums were switched", id="pg_checksums --enable in between"),
         pytest.param({"fault": "its data is gone"}, SOURCE, "its data is gone", id="damaged"),
-        pytest.param({"increments": 6}, SOURCE, "which is the most", id="a chain that is long enough"),
-        pytest.param({"increments": 5}, SOURCE, None, id="one more"),
+        pytest.param({"increments": 6}, SOURCE, "which is the most", id="chain at its limit"),
+        pytest.param({"increments": 5}, SOURCE, None, id="chain just below its limit"),
         pytest.param({"start": 3000, "stop": 3200}, replace(SOURCE, reached=3200), None, id="an idle standby"),
-        pytest.param({"start": 3000, "stop": 3200}, replace(SOURCE, reached=3199), "only replayed", id="one behind"),
+        pytest.param(
+            {"start": 3000, "stop": 3200}, replace(SOURCE, reached=3199), "only replayed", id="lagging standby"
+        ),
         pytest.param({"start": 3001, "stop": 3002}, replace(SOURCE, reached=4000), "older than it", id="checkpoint"),
     ],
 )
-def test_what_is_built_on(parent: dict[str, object], source: SourceServer, why: str | None) -> None:
+def test_incompatible_parent_forces_a_full_backup(
+    parent: dict[str, object], source: SourceServer, fragment: str | None
+) -> None:
     candidate = replace(PARENT, **parent)  # type: ignore[arg-type]
     found = choose_parent([candidate], source, 6)
-    if why is None:
+    if fragment is None:
         assert found == candidate
     else:
         assert isinstance(found, FullBackup)
-        assert why in found.because
+        assert fragment in found.because
 
 
-def test_an_older_one_that_fits_is_taken_and_none_at_all_is_said() -> None:
+def test_choice_falls_back_to_an_older_parent_then_to_a_full_backup() -> None:
     stray = replace(PARENT, id="stray", timeline=9)
     assert choose_parent([stray, PARENT], SOURCE, 6) == PARENT
     assert choose_parent([], SOURCE, 6) == FullBackup("There is no physical backup in the store to build on.")
 
 
-def test_the_wal_in_between_follows_the_line() -> None:
+def test_required_wal_follows_the_timeline_history() -> None:
     assert required_wal_ranges(PARENT, SOURCE) == (WalRange(1, 1000, 3000),)
     assert required_wal_ranges(PARENT, SECOND) == (WalRange(1, 1000, 2000), WalRange(2, 2000, 3000))
     third = replace(SOURCE, timeline=5, line=(Switch(2, 1, 2000), Switch(5, 2, 2500)))
@@ -85,49 +89,51 @@ def test_the_wal_in_between_follows_the_line() -> None:
 
 
 def test_summaries_have_to_cover_everything() -> None:
-    wanted = (WalRange(1, 1000, 2000), WalRange(2, 2000, 3000))
+    required = (WalRange(1, 1000, 2000), WalRange(2, 2000, 3000))
     first = WalRange(1, 900, 1600)
     second = WalRange(1, 1600, 2000)
     third = WalRange(2, 2000, 3000)
-    assert covering_summaries(wanted, [third, WalRange(1, 3, 900), second, first]) == (first, second, third)
-    assert covering_summaries(wanted, [first, third]) == WalRange(1, 1600, 2000)
-    assert covering_summaries(wanted, [first, second]) == WalRange(2, 2000, 3000)
-    assert covering_summaries(wanted, [first, WalRange(1, 1601, 2000), third]) == WalRange(1, 1600, 2000)
+    assert covering_summaries(required, [third, WalRange(1, 3, 900), second, first]) == (first, second, third)
+    assert covering_summaries(required, [first, third]) == WalRange(1, 1600, 2000)
+    assert covering_summaries(required, [first, second]) == WalRange(2, 2000, 3000)
+    assert covering_summaries(required, [first, WalRange(1, 1601, 2000), third]) == WalRange(1, 1600, 2000)
     assert covering_summaries((), []) == ()
 
 
-def told(*ends: int, digest: str = "a") -> dict[WalRange, str]:
-    """Summaries that follow each other, with the digest of the last one."""
+def summaries(*ends: int, digest: str = "a") -> dict[WalRange, str]:
+    """Return consecutive WAL summaries. `digest` applies to the last one."""
     pieces = [WalRange(1, start, end) for start, end in pairwise(ends)]
     return {piece: digest if piece == pieces[-1] else "a" for piece in pieces}
 
 
 @pytest.mark.parametrize(
-    ("before", "now", "where"),
+    ("before", "now", "expected"),
     [
-        pytest.param(told(1, 5, 9), told(1, 5, 9), None, id="the same"),
-        pytest.param(told(1, 5, 9), told(1, 5, 9, digest="b"), WalRange(1, 5, 9), id="other pages"),
-        pytest.param(told(1, 5, 9), told(1, 6, 9), WalRange(1, 5, 9), id="another checkpoint"),
-        pytest.param(told(5, 9), told(5, 9, digest="b"), WalRange(1, 5, 9), id="the only one"),
-        pytest.param(told(1, 5, 9), told(4, 9), None, id="a server that began in between"),
-        pytest.param(told(4, 9), told(1, 5, 9), None, id="the other one did"),
-        pytest.param(told(1, 5, 9), told(9, 12), None, id="too old to be there"),
-        pytest.param({}, told(1, 5, 9), None, id="nothing was noted"),
+        pytest.param(summaries(1, 5, 9), summaries(1, 5, 9), None, id="the same"),
+        pytest.param(summaries(1, 5, 9), summaries(1, 5, 9, digest="b"), WalRange(1, 5, 9), id="other pages"),
+        pytest.param(summaries(1, 5, 9), summaries(1, 6, 9), WalRange(1, 5, 9), id="another checkpoint"),
+        pytest.param(summaries(5, 9), summaries(5, 9, digest="b"), WalRange(1, 5, 9), id="single summary"),
+        pytest.param(summaries(1, 5, 9), summaries(4, 9), None, id="current server started in between"),
+        pytest.param(summaries(4, 9), summaries(1, 5, 9), None, id="earlier server started in between"),
+        pytest.param(summaries(1, 5, 9), summaries(9, 12), None, id="old summaries have expired"),
+        pytest.param({}, summaries(1, 5, 9), None, id="nothing recorded"),
     ],
 )
-def test_a_history_is_known_by_its_summaries(
-    before: dict[WalRange, str], now: dict[WalRange, str], where: WalRange | None
+def test_divergence_is_detected_from_wal_summaries(
+    before: dict[WalRange, str], now: dict[WalRange, str], expected: WalRange | None
 ) -> None:
-    assert find_divergence(before, now) == where
+    assert find_divergence(before, now) == expected
 
 
 @given(st.lists(st.tuples(st.integers(0, 20), st.integers(1, 20)), max_size=8), st.integers(0, 20), st.integers(1, 20))
-def test_covering_is_all_or_names_a_hole(pieces: list[tuple[int, int]], start: int, length: int) -> None:
-    there = [WalRange(1, a, a + n) for a, n in pieces]
-    wanted = WalRange(1, start, start + length)
-    found = covering_summaries([wanted], there)
-    covered = {n for s in there for n in range(s.start, s.end)}
-    inside = set(range(wanted.start, wanted.end))
+def test_covering_summaries_returns_full_coverage_or_a_gap(
+    pieces: list[tuple[int, int]], start: int, length: int
+) -> None:
+    available = [WalRange(1, a, a + n) for a, n in pieces]
+    required = WalRange(1, start, start + length)
+    found = covering_summaries([required], available)
+    covered = {n for s in available for n in range(s.start, s.end)}
+    inside = set(range(required.start, required.end))
     if isinstance(found, WalRange):
         assert found.start in inside - covered
     else:
@@ -141,7 +147,7 @@ forests = st.lists(st.integers(-2, 12), max_size=12).map(
 
 
 @given(forests, st.data())
-def test_a_chain_is_as_good_as_its_weakest_link(parents: dict[str, str | None], data: st.DataObject) -> None:
+def test_backup_is_restorable_only_if_its_whole_chain_is(parents: dict[str, str | None], data: st.DataObject) -> None:
     own = {b: data.draw(st.booleans()) for b in parents}
     good = restorable_backups(own, parents)
     for backup in parents:
@@ -150,7 +156,7 @@ def test_a_chain_is_as_good_as_its_weakest_link(parents: dict[str, str | None], 
         assert (backup in good) == all(own[link] for link in chain)
 
 
-def test_what_is_missing_is_named_and_circles_end() -> None:
+def test_missing_parent_is_named_and_cycles_terminate() -> None:
     assert chain_of("b", {"b": "a"}) == "a"
     assert chain_of("a", {"a": "b", "b": "a"}) == "a"
     assert restorable_backups({"b": True}, {"b": "a"}) == frozenset()
@@ -178,7 +184,7 @@ NOW = datetime(2026, 3, 1, tzinfo=UTC)
     st.integers(0, 4),
     st.sampled_from([None, "s"]),
 )
-def test_retention_never_takes_the_parent_of_what_stays(
+def test_retention_never_deletes_the_parent_of_a_remaining_backup(
     made: list[tuple[float, int, bool, str | None]], days: int, count: int, schedule: str | None
 ) -> None:
     facts = [
@@ -186,10 +192,10 @@ def test_retention_never_takes_the_parent_of_what_stays(
             id=str(n),
             finished=NOW - timedelta(days=age),
             good=good,
-            schedule=of,
+            schedule=made_by,
             parent=str(parent) if 0 <= parent < n else None,
         )
-        for n, (age, parent, good, of) in enumerate(made)
+        for n, (age, parent, good, made_by) in enumerate(made)
     ]
     plan = plan_retention(facts, RetentionPolicy(days=days, count=count, schedule=schedule), NOW)
     parents = {f.id: f.parent for f in facts}

@@ -1,4 +1,4 @@
-"""How a cluster's stores are protected, as its conditions say it."""
+"""The conditions that report how a cluster's backup stores are encrypted."""
 
 from __future__ import annotations
 
@@ -8,12 +8,12 @@ from hypothesis import strategies as st
 
 from matriarch.decide.backup.encryption import StoreKey, encryption_conditions
 
-MADE = "orders-backup-key"
+GENERATED = "orders-backup-key"
 ALL_PLAIN = (StoreKey("a", None), StoreKey("b", None))
 
 
 @pytest.mark.parametrize(
-    ("keys", "status", "says"),
+    ("keys", "status", "prefix"),
     [
         ((StoreKey("a", "k"),), "True", "Backups are encrypted with Secret k."),
         ((StoreKey("a", "k"), StoreKey("b", "k")), "True", "Backups are encrypted with Secret k."),
@@ -26,31 +26,33 @@ ALL_PLAIN = (StoreKey("a", None), StoreKey("b", None))
         ((StoreKey("a", "k"), StoreKey("b", None)), "False", "Backups in store b are not encrypted"),
     ],
 )
-def test_what_is_encrypted_with_what(keys: tuple[StoreKey, ...], status: str, says: str) -> None:
-    (found,) = encryption_conditions(keys, made=MADE, saved=False)
+def test_condition_names_the_secret_of_each_store(keys: tuple[StoreKey, ...], status: str, prefix: str) -> None:
+    (found,) = encryption_conditions(keys, made=GENERATED, saved=False)
     assert (found.type, found.status) == ("BackupsEncrypted", status)
-    assert found.message.startswith(says)
+    assert found.message.startswith(prefix)
 
 
-def test_the_operator_s_key_is_to_be_saved_whichever_store_has_it() -> None:
-    keys = (StoreKey("near", "mine"), StoreKey("far", MADE))
-    assert [(c.type, c.status) for c in encryption_conditions(keys, made=MADE, saved=True)][1:] == [
+def test_generated_key_must_be_saved_whichever_store_uses_it() -> None:
+    keys = (StoreKey("near", "mine"), StoreKey("far", GENERATED))
+    assert [(c.type, c.status) for c in encryption_conditions(keys, made=GENERATED, saved=True)][1:] == [
         ("BackupKeySaved", "True")
     ]
-    said = encryption_conditions(keys, made=MADE, saved=False)[1]
-    assert (said.type, said.status) == ("BackupKeySaved", "False")
-    assert said.message.startswith(f"Backups in store far can be decrypted only with the key in Secret {MADE},")
-    assert encryption_conditions(keys[1:], made=MADE, saved=False)[1].message.startswith(
+    condition = encryption_conditions(keys, made=GENERATED, saved=False)[1]
+    assert (condition.type, condition.status) == ("BackupKeySaved", "False")
+    assert condition.message.startswith(
+        f"Backups in store far can be decrypted only with the key in Secret {GENERATED},"
+    )
+    assert encryption_conditions(keys[1:], made=GENERATED, saved=False)[1].message.startswith(
         "Backups can be decrypted only with"
     )
 
 
-secrets = st.sampled_from([None, "mine", MADE])
+secrets = st.sampled_from([None, "mine", GENERATED])
 
 
 @given(st.lists(secrets, max_size=8), st.booleans())
-def test_one_store_in_the_clear_is_never_hidden_by_others(of_stores: list[str | None], saved: bool) -> None:
-    keys = [StoreKey(f"s{i}", secret) for i, secret in enumerate(of_stores)]
-    found = {c.type: c.status for c in encryption_conditions(keys, made=MADE, saved=saved)}
-    assert found.get("BackupsEncrypted") == (None if not keys else "False" if None in of_stores else "True")
-    assert found.get("BackupKeySaved") == (str(saved) if MADE in of_stores else None)
+def test_unencrypted_store_is_never_masked_by_encrypted_ones(store_secrets: list[str | None], saved: bool) -> None:
+    keys = [StoreKey(f"s{i}", secret) for i, secret in enumerate(store_secrets)]
+    found = {c.type: c.status for c in encryption_conditions(keys, made=GENERATED, saved=saved)}
+    assert found.get("BackupsEncrypted") == (None if not keys else "False" if None in store_secrets else "True")
+    assert found.get("BackupKeySaved") == (str(saved) if GENERATED in store_secrets else None)

@@ -1,4 +1,4 @@
-"""A store that was emptied, set back or robbed is told from one that retention made smaller."""
+"""An emptied, rolled-back or tampered store is distinguished from one that retention has pruned."""
 
 from __future__ import annotations
 
@@ -16,80 +16,80 @@ def link(number: int, previous: int | None = None) -> Link:
     return Link(number, f"id{number}", f"sha{number}", f"sha{before}" if before else None)
 
 
-THERE = tuple(link(n) for n in (1, 2, 3))
-HOLDS = StoreContents(owned=True, there=THERE, wal=frozenset({"A1", "A2"}))
-EXPECTED = ExpectedContents(head=link(3), wal="A2", backups=tuple(KnownBackup(k.id, k.sha256) for k in THERE))
+LINKS = tuple(link(n) for n in (1, 2, 3))
+CONTENTS = StoreContents(owned=True, there=LINKS, wal=frozenset({"A1", "A2"}))
+EXPECTED = ExpectedContents(head=link(3), wal="A2", backups=tuple(KnownBackup(k.id, k.sha256) for k in LINKS))
 
 
-def test_all_is_there() -> None:
-    assert what_is_lost(EXPECTED, HOLDS) == ()
+def test_complete_store_reports_no_loss() -> None:
+    assert what_is_lost(EXPECTED, CONTENTS) == ()
 
 
-def test_what_went_by_retention_is_not_lost() -> None:
-    assert what_is_lost(EXPECTED, replace(HOLDS, there=THERE[2:], buried=THERE[:2])) == ()
-    assert what_is_lost(EXPECTED, replace(HOLDS, there=(), buried=THERE)) == ()
+def test_backup_deleted_by_retention_is_not_a_loss() -> None:
+    assert what_is_lost(EXPECTED, replace(CONTENTS, there=LINKS[2:], buried=LINKS[:2])) == ()
+    assert what_is_lost(EXPECTED, replace(CONTENTS, there=(), buried=LINKS)) == ()
 
 
 @pytest.mark.parametrize(
-    ("holds", "said"),
+    ("contents", "fragment"),
     [
         pytest.param(StoreContents(owned=False), "lost its ownership record", id="emptied"),
-        pytest.param(replace(HOLDS, there=THERE[:2]), "id3 was the newest", id="set back by one"),
-        pytest.param(replace(HOLDS, there=THERE[:1] + THERE[2:]), "id2 is missing", id="one taken"),
-        pytest.param(replace(HOLDS, there=(), buried=()), "id3", id="all manifests taken"),
+        pytest.param(replace(CONTENTS, there=LINKS[:2]), "id3 was the newest", id="rolled back by one"),
+        pytest.param(replace(CONTENTS, there=LINKS[:1] + LINKS[2:]), "id2 is missing", id="one manifest removed"),
+        pytest.param(replace(CONTENTS, there=(), buried=()), "id3", id="all manifests removed"),
         pytest.param(
-            replace(HOLDS, there=(THERE[0], replace(THERE[1], sha256="forged"), THERE[2])), "id2 has been replaced",
+            replace(CONTENTS, there=(LINKS[0], replace(LINKS[1], sha256="forged"), LINKS[2])), "id2 has been replaced",
             id="one replaced",
         ),
-        pytest.param(replace(HOLDS, wal=frozenset({"A1"})), "A2 was the newest", id="WAL set back"),
-        pytest.param(replace(HOLDS, wal=frozenset()), "A2", id="WAL emptied"),
-        pytest.param(replace(HOLDS, buried=(link(9, previous=8),)), "id9 (number 9) follows", id="a hole in the chain"),
+        pytest.param(replace(CONTENTS, wal=frozenset({"A1"})), "A2 was the newest", id="WAL rolled back"),
+        pytest.param(replace(CONTENTS, wal=frozenset()), "A2", id="WAL emptied"),
+        pytest.param(replace(CONTENTS, buried=(link(9, previous=8),)), "id9 (number 9) follows", id="gap in the chain"),
     ],
 )  # fmt: skip
-def test_losses(holds: StoreContents, said: str) -> None:
-    assert any(said in sentence for sentence in what_is_lost(EXPECTED, holds))
+def test_missing_or_replaced_data_is_reported(contents: StoreContents, fragment: str) -> None:
+    assert any(fragment in sentence for sentence in what_is_lost(EXPECTED, contents))
 
 
-def test_the_chain_speaks_for_backups_whose_records_are_gone() -> None:
+def test_chain_reveals_a_missing_backup_without_backup_records() -> None:
     only_head = ExpectedContents(head=link(3))
-    assert what_is_lost(only_head, replace(HOLDS, there=(THERE[0], THERE[2]))) == (
+    assert what_is_lost(only_head, replace(CONTENTS, there=(LINKS[0], LINKS[2]))) == (
         "Backup id3 (number 3) follows one that is missing, with no record of a deletion.",
     )
 
 
-def test_a_loss_that_was_looked_at_is_not_said_again() -> None:
-    set_back = replace(HOLDS, there=(THERE[0], THERE[2]))
-    assert what_is_lost(ExpectedContents(head=None, accepted=3), set_back) == ()
-    grown = replace(set_back, there=(*set_back.there, link(4), link(6)))
+def test_acknowledged_loss_is_not_reported_again() -> None:
+    with_gap = replace(CONTENTS, there=(LINKS[0], LINKS[2]))
+    assert what_is_lost(ExpectedContents(head=None, accepted=3), with_gap) == ()
+    grown = replace(with_gap, there=(*with_gap.there, link(4), link(6)))
     assert what_is_lost(ExpectedContents(accepted=3), grown) == (
         "Backup id6 (number 6) follows one that is missing, with no record of a deletion.",
     )
 
 
-def test_a_new_store_and_an_archive_that_was_not_looked_at() -> None:
+def test_new_store_and_unlisted_archive_report_no_loss() -> None:
     assert what_is_lost(ExpectedContents(), StoreContents(owned=False)) == ()
-    assert what_is_lost(ExpectedContents(), HOLDS) == ()
-    assert what_is_lost(EXPECTED, replace(HOLDS, wal=None)) == ()
+    assert what_is_lost(ExpectedContents(), CONTENTS) == ()
+    assert what_is_lost(EXPECTED, replace(CONTENTS, wal=None)) == ()
     assert head_of(()) is None
 
 
 @given(st.integers(1, 8), st.data())
-def test_whatever_goes_without_a_tombstone_is_missed_and_nothing_else_is(count: int, data: st.DataObject) -> None:
+def test_loss_is_reported_exactly_when_a_backup_is_removed_without_a_tombstone(count: int, data: st.DataObject) -> None:
     chain = [link(n) for n in range(1, count + 1)]
     fates = [data.draw(st.sampled_from(["there", "buried", "taken"])) for _ in chain]
-    holds = StoreContents(
+    contents = StoreContents(
         owned=True,
         there=tuple(k for k, fate in zip(chain, fates, strict=True) if fate == "there"),
         buried=tuple(k for k, fate in zip(chain, fates, strict=True) if fate == "buried"),
     )
     records = ExpectedContents(head=chain[-1], backups=tuple(KnownBackup(k.id, k.sha256) for k in chain))
-    assert bool(what_is_lost(records, holds)) == ("taken" in fates)
-    # With nothing but the head remembered, whatever has a successor is still missed.
+    assert bool(what_is_lost(records, contents)) == ("taken" in fates)
+    # If only the head is known, a missing backup is still detected through its successor.
     after = [k for k, fate in zip(chain, fates, strict=True) if fate != "taken"]
     followed = any(k.previous is not None and k.previous not in {a.sha256 for a in after} for k in after)
-    assert bool(what_is_lost(ExpectedContents(head=chain[-1]), holds)) == (fates[-1] == "taken" or followed)
+    assert bool(what_is_lost(ExpectedContents(head=chain[-1]), contents)) == (fates[-1] == "taken" or followed)
 
 
-def test_a_deletion_that_ended_after_its_tombstone_lost_nothing() -> None:
-    """The manifest is there twice then, and of the tombstone nobody asks what preceded it."""
-    assert what_is_lost(EXPECTED, replace(HOLDS, buried=(replace(link(2), previous=None),))) == ()
+def test_deletion_interrupted_after_the_tombstone_is_not_a_loss() -> None:
+    """The manifest then exists twice, and the tombstone's predecessor is not checked."""
+    assert what_is_lost(EXPECTED, replace(CONTENTS, buried=(replace(link(2), previous=None),))) == ()

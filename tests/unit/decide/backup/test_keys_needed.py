@@ -1,4 +1,4 @@
-"""A Secret that live backups need does not go in silence."""
+"""A missing or replaced key Secret is reported while existing backups need it."""
 
 from __future__ import annotations
 
@@ -14,7 +14,9 @@ names = st.sampled_from(["a", "b", "c"])
 
 
 @given(st.lists(st.builds(KeyDependency, names, names)), st.frozensets(names))
-def test_it_speaks_exactly_when_one_is_missing(needed: list[KeyDependency], present: frozenset[str]) -> None:
+def test_condition_is_set_exactly_when_a_needed_secret_is_missing(
+    needed: list[KeyDependency], present: frozenset[str]
+) -> None:
     found = check_key_secrets(needed, present)
     missing = {n.secret for n in needed} - present
     assert (found is not None) == bool(missing)
@@ -31,7 +33,7 @@ def test_the_message_is_bounded() -> None:
 
 
 @pytest.mark.parametrize(
-    ("needed", "present", "said"),
+    ("needed", "present", "fragment"),
     [
         ({}, {"a"}, None),
         ({"a": 3}, {"a"}, None),  # another Secret has it
@@ -39,30 +41,30 @@ def test_the_message_is_bounded() -> None:
         ({"b": 1, "a": 3}, set(), "3 with key a, 1 with key b"),
     ],
 )
-def test_a_key_that_was_replaced_is_missed(needed: dict[str, int], present: set[str], said: str | None) -> None:
+def test_replaced_key_is_reported(needed: dict[str, int], present: set[str], fragment: str | None) -> None:
     found = check_key_ids(needed, present)
-    assert (found is None) == (said is None)
-    if found is not None and said is not None:
+    assert (found is None) == (fragment is None)
+    if found is not None and fragment is not None:
         assert (found.type, found.status, found.reason) == ("BackupKeysPresent", "False", "KeyReplaced")
-        assert f"{said}." in found.message
+        assert f"{fragment}." in found.message
 
 
 @pytest.mark.parametrize(
     ("status", "needed"),
     [
         ({"phase": "Complete", "keySecret": {"name": "k"}}, [KeyDependency("b", "k")]),
-        ({"phase": "Complete"}, []),  # in the clear
+        ({"phase": "Complete"}, []),  # unencrypted
         ({"phase": "Failed", "keySecret": {"name": "k"}}, []),
         ({"phase": "Running", "keySecret": {"name": "k"}}, []),
         ({}, []),
     ],
 )
-def test_which_backups_need_a_key(status: dict[str, object], needed: list[KeyDependency]) -> None:
+def test_only_complete_encrypted_backups_need_a_key(status: dict[str, object], needed: list[KeyDependency]) -> None:
     assert needs([{"metadata": {"name": "b"}, "status": status}]) == needed
     assert needs([{"metadata": {"name": "b"}}]) == []
 
 
-def test_the_figure_behind_the_alert() -> None:
+def test_missing_key_is_exported_as_a_metric() -> None:
     assert backup_gauges({}, {}, [], key_gone=True)["matriarch_backup_key_gone"] == 1
     assert backup_gauges({}, {}, [], key_gone=False)["matriarch_backup_key_gone"] == 0
     assert "matriarch_backup_key_gone" not in backup_gauges({}, {}, [])

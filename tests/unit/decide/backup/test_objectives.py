@@ -1,4 +1,4 @@
-"""Objectives against what could be lost now and what drills measured."""
+"""RPO and RTO objectives, compared with the current exposure to data loss and with drill measurements."""
 
 from __future__ import annotations
 
@@ -34,12 +34,12 @@ def facts(**given: Any) -> ObjectiveFacts:
     ("given", "status", "reason"),
     [
         pytest.param({}, "True", "Met", id="met"),
-        pytest.param({"archive_waits": 400}, "False", "RpoMissed", id="WAL waits"),
+        pytest.param({"archive_waits": 400}, "False", "RpoMissed", id="archive backlog"),
         pytest.param({"archive_works": False}, "False", "RpoMissed", id="the archive does not work"),
         pytest.param({"archive": False}, "False", "RpoMissed", id="backups alone, ten hours old"),
         pytest.param({"archive": False, "covered_until": None}, "False", "RpoMissed", id="no backup"),
         pytest.param({"archive": False, "covered_until": NOW - timedelta(minutes=4)}, "True", "Met", id="a new backup"),
-        pytest.param({"rpo": 30}, "False", "RpoMissed", id="less than an archive can do"),
+        pytest.param({"rpo": 30}, "False", "RpoMissed", id="RPO below what archiving can achieve"),
         pytest.param({"rpo": None, "archive": False, "covered_until": None}, "True", "Met", id="only an RTO"),
         pytest.param({"drills": ()}, "Unknown", "NotDrilled", id="nothing measured"),
         pytest.param(
@@ -60,23 +60,25 @@ def facts(**given: Any) -> ObjectiveFacts:
             },
             "True",
             "Met",
-            id="another schedule's backups come back faster",
+            id="another schedule restores faster",
         ),
         pytest.param(
             {"drills": (DrillMeasurement(schedule="n", finished=NOW, passed=True, rto=1.0, rpo=4000.0),)},
             "False",
             "RpoMissed",
-            id="old data came back",
+            id="drill restored stale data",
         ),
     ],
 )
-def test_the_verdict(given: dict[str, Any], status: str, reason: str) -> None:
+def test_objectives_status_and_reason(given: dict[str, Any], status: str, reason: str) -> None:
     found = check_objectives(facts(**given))
     assert (found.status, found.reason) == (status, reason)
 
 
 @given(st.integers(0, 10**6), st.integers(0, 10**6), st.booleans(), st.booleans())
-def test_what_could_be_lost_is_never_less_than_what_waits(age: int, waits: int, archive: bool, works: bool) -> None:
+def test_exposure_is_at_least_the_archive_backlog_or_the_backup_age(
+    age: int, waits: int, archive: bool, works: bool
+) -> None:
     made = NOW - timedelta(seconds=age)
     lost = exposure(facts(covered_until=made, archive=archive, archive_works=works, archive_waits=waits))
     assert lost is not None
@@ -95,12 +97,12 @@ def test_messages_do_not_change_with_the_clock(age: int, later: int) -> None:
     [("critical", 900), ("important", 3600), ("non-critical", 14_400), ("user-data", 300), ("project-data", 900),
      ("analytics", 3600), ("90s", 90), ("30m", 1800), ("4h", 14_400), ("2d", 172_800)],
 )  # fmt: skip
-def test_words_and_durations(text: str, value: int) -> None:
+def test_presets_and_durations_convert_to_seconds(text: str, value: int) -> None:
     assert seconds(text) == value
 
 
 @pytest.mark.parametrize("text", ["", "soon", "0m", "-5m", "5", "5w", "m", "1.5h", "critical "])
-def test_what_is_no_objective(text: str) -> None:
+def test_invalid_objective_is_rejected(text: str) -> None:
     for field in ("rpo", "rto"):
         with pytest.raises(ValueError, match=field):
             Objectives.model_validate({field: text})

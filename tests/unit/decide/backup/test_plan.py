@@ -1,4 +1,4 @@
-"""One Backup from wished to complete, through everything that may be missing, in the way, or killed."""
+"""The lifecycle of a Backup, including missing dependencies, competing operations and crashes."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ CLAIM = JobDependency(
 )
 
 
-def test_the_name_is_written_down_before_a_job_is_made() -> None:
+def test_backup_id_is_recorded_before_the_job_is_created() -> None:
     first = plan_backup(facts())
     assert first.begin
     assert not first.make_job
@@ -35,7 +35,7 @@ def test_the_name_is_written_down_before_a_job_is_made() -> None:
 
 
 @pytest.mark.parametrize(
-    ("given", "reason", "says"),
+    ("given", "reason", "fragment"),
     [
         pytest.param({"cluster": None}, "MissingCluster", "no DatabaseCluster orders", id="cluster"),
         pytest.param(
@@ -67,16 +67,16 @@ def test_the_name_is_written_down_before_a_job_is_made() -> None:
         ),
     ],
 )
-def test_what_is_missing_is_said_before_a_job_exists_and_waited_for(given: Any, reason: str, says: str) -> None:
+def test_missing_dependency_is_reported_and_awaited_until_a_timeout(given: Any, reason: str, fragment: str) -> None:
     plan = plan_backup(facts(**given))
     assert (plan.phase, plan.verdict.standing, plan.verdict.reason) == (Phase.PENDING, Readiness.WORKING, reason)
-    assert says in plan.verdict.message
+    assert fragment in plan.verdict.message
     assert plan.requeue
     assert not plan.begin
     assert not plan.make_job
-    waits, patience = ("created", 24 * HOUR) if reason == "RestoreInProgress" else ("lacks_since", HOUR)
-    assert plan_backup(facts(**given, **{waits: NOW - patience})).phase is Phase.PENDING
-    late = plan_backup(facts(**given, **{waits: NOW - patience - MINUTE}))
+    start_field, timeout = ("created", 24 * HOUR) if reason == "RestoreInProgress" else ("lacks_since", HOUR)
+    assert plan_backup(facts(**given, **{start_field: NOW - timeout})).phase is Phase.PENDING
+    late = plan_backup(facts(**given, **{start_field: NOW - timeout - MINUTE}))
     assert (late.phase, late.verdict.standing, late.verdict.reason) == (Phase.FAILED, Readiness.STALLED, reason)
 
 
@@ -84,42 +84,42 @@ def test_what_is_missing_is_said_before_a_job_exists_and_waited_for(given: Any, 
     ("cluster", "reason"),
     [(replace(CLUSTER, refusal=NO_STORE), "NoStore"), (replace(CLUSTER, deleting=True), "ClusterDeleted")],
 )
-def test_what_waiting_cannot_mend_fails_at_once(cluster: ClusterFacts, reason: str) -> None:
+def test_permanent_problem_fails_immediately(cluster: ClusterFacts, reason: str) -> None:
     plan = plan_backup(facts(cluster=cluster))
     assert (plan.phase, plan.verdict.reason, plan.finished) == (Phase.FAILED, reason, True)
 
 
-def test_what_was_done_before_is_not_done_again() -> None:
+def test_recreated_backup_resource_does_not_run_again() -> None:
     plan = plan_backup(facts(cluster=None, again=Verdict(Readiness.STALLED, "Recreated", "It was made before.")))
     assert (plan.phase, plan.verdict.reason, plan.finished) == (Phase.FAILED, "Recreated", True)
 
 
-def test_a_job_whose_cluster_is_gone_is_not_kept_for_another_try() -> None:
-    said = Result(ok=False, reason="SourceUnavailable")
-    plan = plan_backup(running(cluster=None, job=job(), result=said))
+def test_job_is_not_retried_after_the_cluster_was_deleted() -> None:
+    result = Result(ok=False, reason="SourceUnavailable")
+    plan = plan_backup(running(cluster=None, job=job(), result=result))
     assert (plan.phase, plan.verdict.reason, plan.drop_job) == (Phase.FAILED, "ClusterDeleted", True)
     first = plan_backup(running(cluster=None, job=job()))
-    assert first.phase is Phase.RUNNING, "its Pod may be reading the last of it"
+    assert first.phase is Phase.RUNNING, "its Pod may be about to finish"
     assert plan_backup(running(cluster=None, job=job(), result=Result(ok=True))).phase is Phase.COMPLETE
 
 
-def test_waiting_in_the_queue_ends() -> None:
+def test_queued_backup_times_out() -> None:
     assert plan_backup(facts(holder=Operation(BACKUP, "a"))).verdict.reason == "Queued"
     plan = plan_backup(facts(holder=Operation(BACKUP, "a"), created=NOW - 25 * HOUR))
     assert (plan.phase, plan.verdict.reason) == (Phase.FAILED, "NeverStarted")
 
 
-def test_what_is_found_missing_after_a_long_queue_is_still_waited_for() -> None:
+def test_dependency_timeout_does_not_include_time_in_the_queue() -> None:
     late = facts(created=NOW - 5 * HOUR, needs=(replace(SECRET, found=None),))
     first = plan_backup(late)
     assert (first.phase, first.lacks_since) == (Phase.PENDING, NOW)
     later = replace(late, lacks_since=NOW, now=NOW + HOUR + MINUTE)
     assert plan_backup(later).phase is Phase.FAILED
     ahead = plan_backup(replace(later, lacks_since=NOW + 400 * DAY))
-    assert ahead.lacks_since == later.now, "by a clock that was a year ahead"
+    assert ahead.lacks_since == later.now, "a timestamp from the future is reset"
 
 
-WAYS: list[dict[str, Any]] = [
+OBSTACLES: list[dict[str, Any]] = [
     {"needs": (replace(SECRET, found=None),)},
     {"cluster": replace(CLUSTER, ready_instances=0)},
     {"holder": Operation(RESTORE, "r1")},
@@ -127,11 +127,11 @@ WAYS: list[dict[str, Any]] = [
 ]
 
 
-@given(st.lists(st.sampled_from(WAYS), min_size=4 * 26, max_size=4 * 26))
-def test_whatever_is_in_the_way_by_turns_waiting_ends(ways: list[dict[str, Any]]) -> None:
+@given(st.lists(st.sampled_from(OBSTACLES), min_size=4 * 26, max_size=4 * 26))
+def test_alternating_obstacles_still_time_out(obstacles: list[dict[str, Any]]) -> None:
     lacks_since = None
-    for quarter, way in enumerate(ways):
-        plan = plan_backup(facts(**way, now=NOW + quarter * 15 * MINUTE, lacks_since=lacks_since))
+    for quarter, obstacle in enumerate(obstacles):
+        plan = plan_backup(facts(**obstacle, now=NOW + quarter * 15 * MINUTE, lacks_since=lacks_since))
         if plan.phase is Phase.FAILED:
             return
         lacks_since = plan.lacks_since
@@ -141,9 +141,9 @@ def test_whatever_is_in_the_way_by_turns_waiting_ends(ways: list[dict[str, Any]]
 @pytest.mark.parametrize(
     ("given", "phase", "reason"),
     [
-        pytest.param({"job": job()}, Phase.RUNNING, "Running", id="at work"),
+        pytest.param({"job": job()}, Phase.RUNNING, "Running", id="running"),
         pytest.param(
-            {"job": job(), "job_seen": False}, Phase.RUNNING, "Running", id="at work, seen for the first time"
+            {"job": job(), "job_seen": False}, Phase.RUNNING, "Running", id="running, seen for the first time"
         ),
         pytest.param({"job": job(waiting="The image cannot be pulled.")}, Phase.RUNNING, "PodWaiting", id="no pod yet"),
         pytest.param(
@@ -163,7 +163,7 @@ def test_whatever_is_in_the_way_by_turns_waiting_ends(ways: list[dict[str, Any]]
             {"job": job(JobState.FAILED), "result": Result(ok=False, reason="MissingBucket", message="There is none.")},
             Phase.FAILED,
             "MissingBucket",
-            id="failed with a word",
+            id="failed with a result",
         ),
         pytest.param(
             {"job": job(JobState.FAILED, reason="BackoffLimitExceeded")},
@@ -174,30 +174,33 @@ def test_whatever_is_in_the_way_by_turns_waiting_ends(ways: list[dict[str, Any]]
         pytest.param(
             {"job": job(JobState.FAILED, reason="DeadlineExceeded")}, Phase.FAILED, "DeadlineExceeded", id="too slow"
         ),
-        pytest.param({"job": job(out_of_memory=True)}, Phase.RUNNING, "Retrying", id="lacked memory once"),
+        pytest.param({"job": job(out_of_memory=True)}, Phase.RUNNING, "Retrying", id="out of memory once"),
         pytest.param(
             {"job": job(JobState.FAILED, out_of_memory=True), "result": Result(ok=False, reason="DumpFailed")},
             Phase.FAILED,
             "OutOfMemory",
-            id="lacked memory each time",
+            id="out of memory every time",
         ),
         pytest.param({"job": job(JobState.SUCCEEDED)}, Phase.RUNNING, "Retrying", id="succeeded, result lost"),
         pytest.param({}, Phase.RUNNING, "Retrying", id="vanished"),
         pytest.param({"jobs_made": MAX_JOBS}, Phase.FAILED, "JobVanished", id="vanished once too often"),
         pytest.param(
-            {"job": job(JobState.SUCCEEDED), "jobs_made": MAX_JOBS}, Phase.FAILED, "JobVanished", id="mute for good"
+            {"job": job(JobState.SUCCEEDED), "jobs_made": MAX_JOBS},
+            Phase.FAILED,
+            "JobVanished",
+            id="result lost on every attempt",
         ),
         pytest.param({"cluster": None, "job": job()}, Phase.RUNNING, "Running", id="the cluster was deleted meanwhile"),
     ],
 )
-def test_what_the_job_s_end_means(given: Any, phase: Phase, reason: str) -> None:
+def test_job_state_and_result_determine_the_phase(given: Any, phase: Phase, reason: str) -> None:
     plan = plan_backup(running(**given))
     assert (plan.phase, plan.verdict.reason) == (phase, reason)
     assert plan.finished == phase.over
     assert plan.verdict.message.endswith((".", "Unavailable"))
 
 
-def test_a_job_that_nobody_takes_holds_up_others_for_an_hour() -> None:
+def test_refused_job_blocks_the_queue_for_at_most_an_hour() -> None:
     first = refused(running(job_seen=False), "exceeded quota.")
     assert (first.phase, first.verdict.reason, first.lacks_since) == (Phase.RUNNING, "JobRefused", NOW)
     last = refused(running(job_seen=False, lacks_since=NOW - HOUR - MINUTE), "exceeded quota.")
@@ -217,18 +220,18 @@ def test_no_physical_backup_begins_without_a_member() -> None:
     assert plan_backup(replace(given, lacks_since=NOW - 2 * HOUR)).phase is Phase.FAILED
 
 
-def test_what_is_over_is_never_decided_again() -> None:
+def test_finished_backup_cannot_be_planned_again() -> None:
     for phase in (Phase.COMPLETE, Phase.FAILED):
         with pytest.raises(ValueError, match="has finished"):
             plan_backup(running(phase=phase))
 
 
-# Interruptions: a small world in which anything dies at any time.
+# Interruptions: a simulation in which any component can crash at any time.
 
 
 @dataclass
 class World:
-    """A Backup's status, its Jobs and the store; each step does what the real parts do, or dies before it."""
+    """A Backup's status, Jobs and store. Each step imitates a real component, which may crash first."""
 
     phase: Phase | None = None
     backup_id: str | None = None
@@ -268,11 +271,11 @@ class World:
             self.ever_made.add(plan.jobs_made)
 
     def pod(self, event: str) -> None:
-        """The newest Job that is at work comes to an end of some kind."""
-        at_work = [n for n, state in self.jobs.items() if state is JobState.ACTIVE]
-        if not at_work or self.backup_id is None:
+        """End the newest active Job as `event` describes."""
+        active = [n for n, state in self.jobs.items() if state is JobState.ACTIVE]
+        if not active or self.backup_id is None:
             return
-        number = at_work[-1]
+        number = active[-1]
         if event in ("succeeds", "killed after the manifest", "mute success"):
             self.store.setdefault(self.backup_id, 1)  # a second run finds the manifest and only reports
             if event == "succeeds":
@@ -282,27 +285,27 @@ class World:
             self.result = Result(ok=False, reason="StoreUnavailable", message="S3 does not answer.")
             self.jobs[number] = JobState.FAILED
 
-    def somebody_deletes_the_job(self) -> None:
+    def delete_job(self) -> None:
         self.jobs.pop(self.jobs_made, None)
 
 
 EVENTS = st.sampled_from(
-    ["look", "look", "die", "succeeds", "fails", "killed after the manifest", "mute success", "delete job"]
+    ["plan", "plan", "die", "succeeds", "fails", "killed after the manifest", "mute success", "delete job"]
 )
 
 
 @given(st.lists(EVENTS, max_size=40))
-def test_from_any_interruption_it_ends_with_at_most_one_backup(events: list[str]) -> None:
+def test_interrupted_backup_finishes_with_at_most_one_stored_backup(events: list[str]) -> None:
     world = World()
     for event in events:
-        if event in ("look", "die"):
+        if event in ("plan", "die"):
             world.controller(dies_after_status=event == "die")
         elif event == "delete job":
-            world.somebody_deletes_the_job()
+            world.delete_job()
         else:
             world.pod(event)
-        assert sum(state is JobState.ACTIVE for state in world.jobs.values()) <= 1, "two Jobs at work at once"
-    for _ in range(3 * MAX_JOBS + 3):  # then all goes well
+        assert sum(state is JobState.ACTIVE for state in world.jobs.values()) <= 1, "two Jobs are active at once"
+    for _ in range(3 * MAX_JOBS + 3):  # no more faults
         world.controller(dies_after_status=False)
         world.pod("succeeds")
     assert world.phase is not None
@@ -317,7 +320,7 @@ def test_from_any_interruption_it_ends_with_at_most_one_backup(events: list[str]
 # Health of the cluster's backups
 
 
-def test_who_makes_logical_backups_alone_is_told_what_that_costs() -> None:
+def test_health_warns_of_data_loss_without_a_wal_archive() -> None:
     given = {
         "configured": True,
         "now": NOW,
@@ -326,9 +329,9 @@ def test_who_makes_logical_backups_alone_is_told_what_that_costs() -> None:
         "due": {},
         "succeeded": {},
     }
-    for archives, told in ((False, True), (True, False), (None, False)):
+    for archives, warns in ((False, True), (True, False), (None, False)):
         _, _, message = backup_health(HealthFacts(**given, archives=archives))
-        assert ("would be lost" in message) == told
+        assert ("would be lost" in message) == warns
 
 
 def health(**given: Any) -> tuple[str, str]:
@@ -376,5 +379,5 @@ def health(**given: Any) -> tuple[str, str]:
         ({"last_success": NOW - DAY, "broken": {"weekly": "It is odd."}}, ("False", "Overdue")),
     ],
 )
-def test_health_of_a_cluster_s_backups(given: Any, expected: tuple[str, str]) -> None:
+def test_backup_health_status_and_reason(given: Any, expected: tuple[str, str]) -> None:
     assert health(**given) == expected

@@ -1,4 +1,4 @@
-"""Retention: a table of what users expect, and what must never happen whatever the store holds."""
+"""Backup retention: the expected deletions for each policy, and invariants for any store contents."""
 
 from __future__ import annotations
 
@@ -31,17 +31,17 @@ NIGHTS = [backup(f"night{n}", n) for n in range(3)]
             [backup("a", 0), *(backup(f"old{n}", 31 + n) for n in range(4))],
             DAYS,
             ("old3", "old2"),
-            id="the first success after a month deletes not all from before",
+            id="first success after a month keeps some older backups",
         ),
         pytest.param(
             [*(backup(f"new{n}", n / 24) for n in range(1, 5)), *(backup(f"old{n}", 31 + n) for n in range(3))],
             DAYS,
             ("old2",),
-            id="nor do some on one day",
+            id="several successes on one day keep some older backups",
         ),
         pytest.param([backup(f"m{n}", 31 * n) for n in range(5)], DAYS, ("m4", "m3"), id="a monthly schedule"),
-        pytest.param([backup("a", 0), backup("b", 2)], RetentionPolicy(days=1), ("b",), id="one day is one day"),
-        pytest.param([backup("a", 0), backup("b", 1)], RetentionPolicy(count=1), ("b",), id="one is one"),
+        pytest.param([backup("a", 0), backup("b", 2)], RetentionPolicy(days=1), ("b",), id="one day"),
+        pytest.param([backup("a", 0), backup("b", 1)], RetentionPolicy(count=1), ("b",), id="count of one"),
         pytest.param(
             [backup("a", 1), backup("b", 2)],
             RetentionPolicy(count=1, asked=NOW - timedelta(days=1)),
@@ -54,16 +54,18 @@ NIGHTS = [backup(f"night{n}", n) for n in range(3)]
             [backup("ok", 1), backup("bad", 40, good=False), backup("older", 45)],
             RetentionPolicy(count=1),
             ("older", "bad"),
-            id="a suspect one counts not",
+            id="suspect backup is not counted",
         ),
         pytest.param(
             [backup("bad", 0, good=False), backup("a", 1), backup("b", 2)],
             RetentionPolicy(count=1),
             (),
-            id="nothing goes while the newest is suspect",
+            id="nothing is deleted while the newest is suspect",
         ),
-        pytest.param([backup("bad", 1, good=False), backup("ok", 90)], DAYS, (), id="a suspect one stays for a look"),
-        pytest.param([backup("proven", 90, verified=True), backup("new", 1)], DAYS, (), id="the last proven one"),
+        pytest.param(
+            [backup("bad", 1, good=False), backup("ok", 90)], DAYS, (), id="suspect backup is kept for inspection"
+        ),
+        pytest.param([backup("proven", 90, verified=True), backup("new", 1)], DAYS, (), id="last verified backup"),
         pytest.param(
             [backup("a", 1), backup("b", 2), backup("c", 3)], RetentionPolicy(count=2), ("c",), id="the last two"
         ),
@@ -92,38 +94,41 @@ NIGHTS = [backup(f"night{n}", n) for n in range(3)]
             id="one of each day",
         ),
         pytest.param(
-            [backup("a", 1), backup("b", 100), backup("c", 400)], RetentionPolicy(yearly=2), ("c",), id="of each year"
+            [backup("a", 1), backup("b", 100), backup("c", 400)],
+            RetentionPolicy(yearly=2),
+            ("c",),
+            id="one of each year",
         ),
         pytest.param(
             [backup("a", 1), backup("hand", 99), backup("b", 40, schedule="s"), backup("c", 50, schedule="s")],
             RetentionPolicy(days=1, schedule="s"),
             ("c",),
-            id="another's backups are not this schedule's",
+            id="backups from outside the schedule are kept",
         ),
-        pytest.param([backup("a", 1), backup("b", 400)], RetentionPolicy(), (), id="no rule deletes nothing"),
+        pytest.param([backup("a", 1), backup("b", 400)], RetentionPolicy(), (), id="empty policy deletes nothing"),
         pytest.param(
             [*(backup(f"x{n}", n, opened=False) for n in range(3)), backup("a", 8), backup("b", 9), backup("c", 10)],
             RetentionPolicy(count=2),
             ("c",),
-            id="what no key here opens pushes nothing out",
+            id="undecryptable backups displace nothing",
         ),
         pytest.param(
             [backup("x", 29, opened=False), backup("y", 31, opened=False), backup("a", 400)],
             RetentionPolicy(count=1),
             ("y",),
-            id="and goes itself after a month",
+            id="undecryptable backup expires after a month",
         ),
         pytest.param(
             [backup("a", 1), backup("x", 90, opened=False), backup("y", 99, opened=False)],
             RetentionPolicy(count=1, monthly=3),
             ("y",),
-            id="or as far back as the rules reach",
+            id="undecryptable backup is kept as far back as the rules reach",
         ),
         pytest.param(
             [*(backup(f"x{n}", n, tables=0) for n in range(40)), backup("a", 41, tables=3), backup("b", 42, tables=3)],
             RetentionPolicy(count=1),
             ("b", *(f"x{n}" for n in range(39, 30, -1))),
-            id="those of an emptied database neither",
+            id="backups of an emptied database displace nothing",
         ),
         pytest.param(
             [backup("a", 1, tables=0), backup("b", 2, tables=0)],
@@ -135,7 +140,7 @@ NIGHTS = [backup(f"night{n}", n) for n in range(3)]
             [backup("x", 8, physical=True, opened=False), backup("a", 9, physical=True), backup("b", 1)],
             RetentionPolicy(count=1, window=timedelta(days=7)),
             (),
-            id="the window begins with one that opens",
+            id="window starts at a decryptable backup",
         ),
         pytest.param(
             [
@@ -146,23 +151,25 @@ NIGHTS = [backup(f"night{n}", n) for n in range(3)]
             ],
             RetentionPolicy(days=1, window=timedelta(days=7)),
             ("z",),
-            id="or with one of an earlier key, until one that opens is as old",
+            id="backups with an earlier key cover the window until a decryptable one does",
         ),
         pytest.param([backup("a", 1), backup("b", 2)], RetentionPolicy(count=0), ("b",), id="zero still keeps one"),
         pytest.param(
             [backup("a", 1, sequence=2), backup("b", 2, sequence=1), backup("tonight", 4, sequence=3), backup("c", 3)],
             RetentionPolicy(count=2),
             ("c",),
-            id="the one that was just made, on a node whose clock is days behind",
+            id="newest backup from a node whose clock is days behind",
         ),
     ],
 )
-def test_what_users_expect(backups: list[BackupFact], policy: RetentionPolicy, deleted: tuple[str, ...]) -> None:
+def test_policy_deletes_the_expected_backups(
+    backups: list[BackupFact], policy: RetentionPolicy, deleted: tuple[str, ...]
+) -> None:
     assert plan_retention(backups, policy, NOW).delete == deleted
 
 
 @pytest.mark.parametrize(
-    ("backups", "policy", "why"),
+    ("backups", "policy", "fragment"),
     [
         pytest.param([backup("a", 90, good=False)], RetentionPolicy(days=1), "No good backup", id="nothing good"),
         pytest.param(
@@ -171,7 +178,7 @@ def test_what_users_expect(backups: list[BackupFact], policy: RetentionPolicy, d
         pytest.param([backup("a", 90, parent="x"), backup("b", 1)], DAYS, "needs x", id="a parent is missing"),
         pytest.param([backup("a", -2), backup("b", 90)], DAYS, "dated in the future", id="a clock is wrong"),
         pytest.param(
-            [backup("a", 0), backup("b", 400)],  # made and looked at on the same node
+            [backup("a", 0), backup("b", 400)],  # backup and retention ran on the same node
             RetentionPolicy(days=1, asked=NOW - timedelta(days=366)),
             "clocks of the nodes",
             id="a node's clock is a year ahead",
@@ -179,15 +186,17 @@ def test_what_users_expect(backups: list[BackupFact], policy: RetentionPolicy, d
         pytest.param([backup("a", 90)], RetentionPolicy(days=1, schedule="s"), "nothing to delete", id="none of ours"),
     ],
 )
-def test_frozen(backups: list[BackupFact], policy: RetentionPolicy, why: str) -> None:
+def test_retention_freezes_when_deletion_is_unsafe(
+    backups: list[BackupFact], policy: RetentionPolicy, fragment: str
+) -> None:
     plan = plan_retention(backups, policy, NOW)
     assert plan.delete == ()
     assert plan.frozen is not None
-    assert why in plan.frozen
+    assert fragment in plan.frozen
     assert set(plan.keep) == {b.id for b in backups}
 
 
-def test_each_kept_one_says_why() -> None:
+def test_plan_lists_the_reasons_for_each_kept_backup() -> None:
     plan = plan_retention([backup("a", 1, pinned=True), backup("b", 2)], RetentionPolicy(days=30, count=1), NOW)
     assert plan.keep == {
         "a": ("newest good", "pinned", "within 30 days", "among the last 1"),
@@ -197,16 +206,16 @@ def test_each_kept_one_says_why() -> None:
 
 @st.composite
 def stores(draw: st.DrawFn) -> list[BackupFact]:
-    made: list[BackupFact] = []
+    generated: list[BackupFact] = []
     for i in range(draw(st.integers(0, 12))):
-        parent = draw(st.sampled_from([None, *(b.id for b in made)]))
+        parent = draw(st.sampled_from([None, *(b.id for b in generated)]))
         facts: dict[str, object] = {
             name: draw(st.booleans()) for name in ("good", "verified", "pinned", "opened", "physical")
         }
         facts["tables"] = draw(st.sampled_from([None, 0, 3]))
         schedule = draw(st.sampled_from([None, "s", "t"]))
-        made.append(backup(str(i), draw(st.floats(0, 800)), parent=parent, schedule=schedule, **facts))
-    return made
+        generated.append(backup(str(i), draw(st.floats(0, 800)), parent=parent, schedule=schedule, **facts))
+    return generated
 
 
 rules = st.none() | st.integers(0, 5)
@@ -223,12 +232,12 @@ policies = st.builds(
 )
 
 
-def _worth(b: BackupFact) -> int:
+def _quality(b: BackupFact) -> int:
     return 0 if not b.good else 1 if not b.opened else 2 if b.tables == 0 else 3
 
 
 @given(stores(), policies)
-def test_never_deletes_the_last_good_nor_what_a_kept_one_needs(
+def test_last_good_backup_and_parents_of_kept_backups_are_never_deleted(
     backups: list[BackupFact], policy: RetentionPolicy
 ) -> None:
     plan = plan_retention(backups, policy, NOW)
@@ -236,15 +245,13 @@ def test_never_deletes_the_last_good_nor_what_a_kept_one_needs(
     ours = [b for b in backups if policy.schedule is None or b.schedule == policy.schedule]
     assert set(plan.keep).isdisjoint(plan.delete)
     assert len(plan.keep) + len(plan.delete) == len(backups)
-    assert max((_worth(b) for b in kept if b in ours), default=0) == max(map(_worth, ours), default=0)
+    assert max((_quality(b) for b in kept if b in ours), default=0) == max(map(_quality, ours), default=0)
     assert all(b.parent is None or b.parent in plan.keep for b in kept)
     assert set(plan.delete) <= {b.id for b in ours if not b.pinned}
 
 
 @given(stores(), policies)
-def test_interrupted_halfway_the_rest_of_the_plan_is_the_same(
-    backups: list[BackupFact], policy: RetentionPolicy
-) -> None:
+def test_interrupted_deletion_resumes_with_the_same_plan(backups: list[BackupFact], policy: RetentionPolicy) -> None:
     plan = plan_retention(backups, policy, NOW)
     half = set(plan.delete[: len(plan.delete) // 2])
     again = plan_retention([b for b in backups if b.id not in half], policy, NOW)
@@ -252,7 +259,7 @@ def test_interrupted_halfway_the_rest_of_the_plan_is_the_same(
 
 
 @given(stores(), policies)
-def test_a_rule_more_never_deletes_more(backups: list[BackupFact], policy: RetentionPolicy) -> None:
+def test_additional_rule_never_deletes_more(backups: list[BackupFact], policy: RetentionPolicy) -> None:
     fewer = replace(policy, count=None, weekly=None)
     gone = plan_retention(backups, policy, NOW).delete
     without = plan_retention(backups, fewer, NOW)
@@ -269,13 +276,13 @@ def test_a_rule_more_never_deletes_more(backups: list[BackupFact], policy: Reten
 def test_the_recovery_window_fills_and_stays_full_whatever_else_is_kept(
     rules: RetentionPolicy, window: int, physical: list[bool], new_key: int, other: int
 ) -> None:
-    """Also over a new key on one of the days, with which nothing from before opens."""
+    """This holds across a key change that makes all earlier backups undecryptable."""
     policy = replace(rules, window=timedelta(days=window), schedule="nightly")
     held: list[BackupFact] = []
     first = next((n for n, is_physical in enumerate(physical) if is_physical), len(physical))
     for day, is_physical in enumerate(physical):
         now = NOW + timedelta(days=day)
-        schedule = "other" if day % other == 2 else "nightly"  # of whomever it is
+        schedule = "other" if day % other == 2 else "nightly"  # backups of any schedule count
         if day == new_key:
             held = [replace(b, opened=False) for b in held]
         held.append(BackupFact(id=f"b{day}", finished=now, good=True, schedule=schedule, physical=is_physical))
@@ -288,8 +295,10 @@ def test_the_recovery_window_fills_and_stays_full_whatever_else_is_kept(
 
 
 def oldest_bases(rules: RetentionPolicy, days: int, interval: int = 1, chain: int = 1) -> Iterator[float]:
-    """How old the oldest backup is, for so many days: one is made at every interval, and what retention says goes.
-    Of so many that follow each other the first is a full one, and each other builds on the one before it."""
+    """Yield the oldest backup's age after each backup and retention pass, run every `interval` days.
+
+    Each chain has `chain` backups: a full one, then incremental ones that each build on their predecessor.
+    """
     held: list[BackupFact] = []
     for number, day in enumerate(range(0, days, interval)):
         now = NOW + timedelta(days=day)
@@ -301,7 +310,7 @@ def oldest_bases(rules: RetentionPolicy, days: int, interval: int = 1, chain: in
         yield (now - held[0].finished) / timedelta(days=1)
 
 
-def test_the_begin_of_the_window_is_replaced_where_days_are_fewer() -> None:
+def test_window_start_advances_when_retention_days_are_fewer_than_the_window() -> None:
     """All WAL since the oldest physical backup stays, so the archive would grow until the store is full."""
     ages = list(oldest_bases(RetentionPolicy(days=14, window=timedelta(days=30)), 300))
     assert ages[:45] == list(range(45))
@@ -309,7 +318,7 @@ def test_the_begin_of_the_window_is_replaced_where_days_are_fewer() -> None:
 
 
 @given(st.integers(0, 15), st.integers(1, 12), st.integers(1, 5), st.integers(1, 4))
-def test_the_window_stays_whole_and_its_begin_is_not_much_older(
+def test_window_stays_covered_and_the_age_of_its_start_is_bounded(
     days: int, window: int, interval: int, chain: int
 ) -> None:
     ages = list(oldest_bases(RetentionPolicy(days=days, window=timedelta(days=window)), 100, interval, chain))
@@ -317,7 +326,7 @@ def test_the_window_stays_whole_and_its_begin_is_not_much_older(
     assert max(ages) <= max(days, 2 * window) + 2 * chain * interval
 
 
-def test_the_begin_of_the_window_and_the_next_one_say_why_they_stay() -> None:
+def test_current_and_next_window_start_are_kept_with_a_reason() -> None:
     held = [backup(name, age, physical=True) for name, age in (("a", 9), ("b", 8), ("c", 6), ("d", 5), ("e", 1))]
     plan = plan_retention(held, RetentionPolicy(count=1, window=timedelta(days=7)), NOW)
     assert plan.delete == ("a", "d")
@@ -326,13 +335,13 @@ def test_the_begin_of_the_window_and_the_next_one_say_why_they_stay() -> None:
 
 
 @given(stores(), policies, st.lists(st.tuples(st.floats(0, 800), st.booleans()), max_size=5))
-def test_what_anybody_may_write_pushes_nothing_out(
+def test_forged_backups_displace_no_genuine_ones(
     backups: list[BackupFact], policy: RetentionPolicy, fakes: list[tuple[float, bool]]
 ) -> None:
-    made = [
+    generated = [
         backup(f"fake{n}", age, opened=False, schedule=policy.schedule, physical=physical)
         for n, (age, physical) in enumerate(fakes)
     ]
     without = plan_retention(backups, policy, NOW)
-    plan = plan_retention([*backups, *made], policy, NOW)
-    assert set(plan.delete) - {b.id for b in made} <= set(without.delete)
+    plan = plan_retention([*backups, *generated], policy, NOW)
+    assert set(plan.delete) - {b.id for b in generated} <= set(without.delete)

@@ -1,4 +1,4 @@
-"""When a schedule makes a backup, what it prunes, and what a controller that was away makes up for."""
+"""When a schedule creates a backup, which records it prunes, and how it catches up after controller downtime."""
 
 from __future__ import annotations
 
@@ -62,7 +62,7 @@ def test_a_run_is_named_by_its_time() -> None:
 
 
 @pytest.mark.parametrize(
-    ("given", "made"),
+    ("given", "expected"),
     [
         pytest.param(facts(TWO), TWO, id="on the second"),
         pytest.param(facts(TWO - timedelta(seconds=1), last_run=TWO - DAY), None, id="a second early"),
@@ -71,27 +71,27 @@ def test_a_run_is_named_by_its_time() -> None:
         pytest.param(facts(TWO + MINUTE, runs=(run(TWO - DAY),)), TWO, id="the next after one"),
         pytest.param(facts(TWO + 11 * HOUR, runs=(run(TWO - DAY),)), TWO, id="eleven hours late"),
         pytest.param(facts(TWO + 13 * HOUR, runs=(run(TWO - DAY),)), None, id="nearer to the next than to the missed"),
-        pytest.param(facts(TWO + HOUR, last_run=TWO - 9 * DAY), TWO, id="away for nine days: one run"),
+        pytest.param(facts(TWO + HOUR, last_run=TWO - 9 * DAY), TWO, id="controller down for nine days: one run"),
         pytest.param(facts(TWO + HOUR, catch_up=30 * MINUTE), None, id="later than its deadline"),
         pytest.param(facts(TWO + HOUR, catch_up=DAY), TWO, id="within its deadline"),
-        pytest.param(facts(TWO + HOUR, since=TWO + MINUTE), None, id="due by a line that came later"),
-        pytest.param(facts(TWO, since=TWO + 400 * DAY), TWO, id="a line that came by a clock that was ahead"),
+        pytest.param(facts(TWO + HOUR, since=TWO + MINUTE), None, id="due before the cron expression was set"),
+        pytest.param(facts(TWO, since=TWO + 400 * DAY), TWO, id="cron expression set under a fast clock"),
         pytest.param(facts(TWO, suspended=True), None, id="suspended"),
         pytest.param(facts(TWO + HOUR, resumed=TWO + MINUTE), None, id="missed while suspended"),
         pytest.param(facts(TWO + DAY, resumed=TWO + MINUTE), TWO + DAY, id="the first after being suspended"),
-        pytest.param(facts(CREATED + HOUR), None, id="due before it was made"),
-        pytest.param(facts(TWO, runs=(run(TWO - DAY, RunPhase.ACTIVE),)), None, id="the one before is at work"),
+        pytest.param(facts(CREATED + HOUR), None, id="due before the schedule existed"),
+        pytest.param(facts(TWO, runs=(run(TWO - DAY, RunPhase.ACTIVE),)), None, id="previous run is active"),
         pytest.param(facts(TWO, overlap=True, runs=(run(TWO - DAY, RunPhase.ACTIVE),)), TWO, id="overlap is allowed"),
         pytest.param(facts(TWO, last_run=TWO + 400 * DAY), TWO, id="a clock that was a year ahead"),
         pytest.param(facts(TWO, refusal="The cron line cannot be read."), None, id="unreadable"),
         pytest.param(facts(TWO, fires=Fires(last=None, next=None)), None, id="never fires"),
     ],
 )
-def test_when_a_backup_is_made(given: ScheduleFacts, made: datetime | None) -> None:
-    assert plan_schedule(given).create == made
+def test_backup_is_created_only_when_due(given: ScheduleFacts, expected: datetime | None) -> None:
+    assert plan_schedule(given).create == expected
 
 
-def test_every_minute_with_a_controller_that_was_away_for_a_while() -> None:
+def test_minutely_schedule_runs_only_the_latest_time_after_downtime() -> None:
     now = TWO + 5 * HOUR + timedelta(seconds=59)
     fires = Fires(last=now.replace(second=0), next=now.replace(second=0) + MINUTE)
     plan = plan_schedule(facts(now, fires=fires, last_run=TWO))
@@ -113,20 +113,20 @@ def test_every_minute_with_a_controller_that_was_away_for_a_while() -> None:
         (facts(TWO, missing=MINUTE, refusal="The cron line cannot be read."), Readiness.STALLED, "InvalidSchedule"),
     ],
 )
-def test_what_is_said(given: ScheduleFacts, standing: Readiness, reason: str) -> None:
+def test_schedule_readiness_and_reason(given: ScheduleFacts, standing: Readiness, reason: str) -> None:
     verdict = plan_schedule(given).verdict
     assert (verdict.standing, verdict.reason) == (standing, reason)
     assert verdict.message.endswith(".")
 
 
-def test_without_its_cluster_it_makes_no_backup_and_looks_for_it() -> None:
+def test_schedule_without_its_cluster_creates_no_backup_and_retries() -> None:
     plan = plan_schedule(facts(TWO, missing=DAY))
     assert plan.create is None
     assert plan.requeue == MINUTE
     assert plan_schedule(facts(TWO + 2 * MINUTE, last_run=plan.last_run)).create == TWO
 
 
-def test_it_looks_again_when_the_next_one_is_due() -> None:
+def test_schedule_requeues_for_the_next_run() -> None:
     plan = plan_schedule(facts(TWO - 90 * MINUTE, last_run=TWO - DAY))
     assert plan.next_run == TWO
     assert plan.requeue == 90 * MINUTE
@@ -136,7 +136,7 @@ def test_it_looks_again_when_the_next_one_is_due() -> None:
 
 
 def test_the_newest_failure_stays_until_there_is_a_newer_run() -> None:
-    """Conditions and alerts go by it, also where no history of failures is kept."""
+    """Conditions and alerts depend on it, even if no failure history is kept."""
     runs = (run(TWO - 2 * DAY), run(TWO - DAY, RunPhase.FAILED))
     assert plan_schedule(facts(TWO + HOUR, runs=runs, keep_failed=0)).prune == ()
     assert plan_schedule(facts(TWO + HOUR, runs=(*runs, run(TWO)), keep_failed=0)).prune == (runs[1].name,)
@@ -151,7 +151,7 @@ def test_history_keeps_the_newest_of_each_kind() -> None:
     )
 
 
-def test_the_record_of_a_backup_that_retention_deleted_goes() -> None:
+def test_record_is_pruned_after_retention_deletes_its_backup() -> None:
     runs = (run(TWO - 2 * DAY, backup_id="a"), run(TWO - DAY, backup_id="b"), run(TWO, backup_id="c"))
     done = RetentionRun(after=runs[-1].uid, state="done", deleted=("a", "c"))
     assert plan_schedule(facts(TWO + HOUR, runs=runs, retention_run=done)).prune == (runs[0].name,)
@@ -165,13 +165,13 @@ BUSY = RunPhase.ACTIVE
 
 
 @pytest.mark.parametrize(
-    ("phases", "seen", "wanted"),
+    ("phases", "seen", "expected"),
     [
         pytest.param((GOOD,), None, True, id="after the first success"),
         pytest.param((GOOD, BAD), None, False, id="not after a failure"),
         pytest.param((BAD, GOOD), None, True, id="after the success that follows"),
         pytest.param((GOOD, BUSY), None, True, id="beside a running backup"),
-        pytest.param((BUSY,), None, False, id="not before any end"),
+        pytest.param((BUSY,), None, False, id="not before a run has finished"),
         pytest.param((), None, False, id="without runs"),
         pytest.param((GOOD,), ("this", "done"), False, id="once"),
         pytest.param((GOOD,), ("this", "failed"), False, id="a failed one waits for the next success"),
@@ -179,34 +179,34 @@ BUSY = RunPhase.ACTIVE
         pytest.param((GOOD,), ("other", "active"), False, id="one at a time"),
     ],
 )
-def test_when_retention_looks_at_the_store(
-    phases: tuple[RunPhase, ...], seen: tuple[str, str] | None, wanted: bool
+def test_retention_runs_once_after_each_successful_backup(
+    phases: tuple[RunPhase, ...], seen: tuple[str, str] | None, expected: bool
 ) -> None:
     runs = tuple(run(TWO - (len(phases) - i) * DAY, phase) for i, phase in enumerate(phases))
     last = [r for r in runs if r.phase is not BUSY]
     done = RetentionRun(after=last[-1].uid if seen[0] == "this" else "another", state=seen[1]) if seen else None
     plan = plan_schedule(facts(TWO + HOUR, runs=runs, retention_run=done))
-    assert plan.retention_after == (last[-1].uid if wanted else None)
+    assert plan.retention_after == (last[-1].uid if expected else None)
     held = plan_schedule(facts(TWO + HOUR, runs=runs, retention_run=done, suspended=True))
-    assert held.retention_after is None, "who suspends it wants to keep what there is"
+    assert held.retention_after is None, "a suspended schedule must keep its backups"
 
 
-def test_the_record_of_the_newest_proven_backup_stays_and_takes_nobody_s_place() -> None:
-    """Without it retention would not know any more which one a restore has proven."""
+def test_newest_proven_record_is_kept_outside_the_history_limit() -> None:
+    """Retention needs the record to know which backup a restore has proven."""
     older = run(TWO - 9 * DAY, proven=True)
     proven = run(TWO - 8 * DAY, proven=True)
     runs = (older, proven, *(run(TWO - n * DAY) for n in range(7, -1, -1)))
     assert plan_schedule(facts(TWO + HOUR, runs=runs, keep_complete=7)).prune == (older.name, runs[2].name)
 
 
-def test_the_record_of_a_pinned_backup_stays_and_takes_nobody_s_place() -> None:
+def test_pinned_record_is_kept_outside_the_history_limit() -> None:
     pinned = run(TWO - 9 * DAY, pinned=True)
     runs = (pinned, *(run(TWO - n * DAY) for n in range(8, -1, -1)))
     plan = plan_schedule(facts(TWO + HOUR, runs=runs, keep_complete=7))
     assert plan.prune == (runs[1].name, runs[2].name)
 
 
-def test_the_record_of_a_pinned_suspect_backup_stays_and_takes_nobody_s_place() -> None:
+def test_pinned_suspect_record_is_kept_outside_the_history_limit() -> None:
     pinned = run(TWO - 9 * DAY, RunPhase.FAILED, pinned=True)
     runs = (pinned, *(run(TWO - n * DAY, RunPhase.FAILED) for n in range(3, -1, -1)))
     assert plan_schedule(facts(TWO + HOUR, runs=runs, keep_failed=3)).prune == (runs[1].name,)
@@ -219,22 +219,20 @@ def test_the_record_of_a_pinned_suspect_backup_stays_and_takes_nobody_s_place() 
     st.lists(st.tuples(st.integers(1, 60 * 40), st.sampled_from(["all", "no status", "nothing"])), max_size=40),
     st.integers(1, 60 * 4),
 )
-def test_whatever_is_interrupted_each_time_has_at_most_one_run_and_none_is_stale(
-    looks: list[tuple[int, str]], takes: int
-) -> None:
-    """The controller looks at odd times and dies before creating, or between creating and writing the status."""
+def test_interruptions_cause_no_duplicate_or_stale_run(reconciles: list[tuple[int, str]], duration: int) -> None:
+    """The controller reconciles irregularly, and crashes before creating a Backup or before writing the status."""
     now = CREATED
     runs: dict[str, Run] = {}
     last_run: datetime | None = None
-    for minutes, carried_out in looks:
+    for minutes, carried_out in reconciles:
         now += minutes * MINUTE
-        for name, made in runs.items():
-            if made.phase is RunPhase.ACTIVE and now - made.scheduled > takes * MINUTE:
-                runs[name] = replace(made, phase=RunPhase.COMPLETE, finished=now)
+        for name, existing in runs.items():
+            if existing.phase is RunPhase.ACTIVE and now - existing.scheduled > duration * MINUTE:
+                runs[name] = replace(existing, phase=RunPhase.COMPLETE, finished=now)
         plan = plan_schedule(facts(now, runs=tuple(runs.values()), last_run=last_run))
         if plan.create is not None and carried_out != "nothing":
             name = run_name("nightly", plan.create)
-            assert name not in runs, "a time was run twice"
+            assert name not in runs, "a scheduled time ran twice"
             assert now - plan.create <= DAY / 2
             assert not any(r.phase is RunPhase.ACTIVE for r in runs.values())
             runs[name] = run(plan.create, RunPhase.ACTIVE)
@@ -248,7 +246,7 @@ def test_whatever_is_interrupted_each_time_has_at_most_one_run_and_none_is_stale
     st.integers(0, 5),
     st.integers(0, 60),
 )
-def test_the_newest_complete_record_and_whatever_is_at_work_stay(
+def test_newest_complete_record_and_active_runs_are_never_pruned(
     days: list[tuple[int, RunPhase]], keep_complete: int, keep_failed: int, deleted: int
 ) -> None:
     runs = tuple(run(TWO - day * DAY, phase, backup_id=str(day)) for day, phase in dict(days).items())

@@ -1,4 +1,4 @@
-"""Whether a folder of a store is one cluster's alone."""
+"""Detection of a store folder that is shared by several clusters."""
 
 from __future__ import annotations
 
@@ -22,20 +22,22 @@ GONE = GONE_AFTER / HOUR
 @pytest.mark.parametrize(
     ("own", "hours", "other"),
     [
-        pytest.param("a", {}, None, id="of a version that noted nothing"),
-        pytest.param("a", {"a": 0}, None, id="its own"),
+        pytest.param("a", {}, None, id="older version wrote no note"),
+        pytest.param("a", {"a": 0}, None, id="own note"),
         pytest.param("a", {"a": 0, "b": 20}, "b", id="a replica cluster and its source"),
-        pytest.param("b", {"a": 20, "b": 0}, "a", id="the same as the other sees it"),
-        pytest.param("a", {"a": 0, "b": GONE - 1}, "b", id="created again, and the one before was here lately"),
-        pytest.param("a", {"a": 0, "b": GONE}, None, id="created again a while ago"),
-        pytest.param("a", {"a": 0, "b": GONE, "c": 30}, "c", id="both"),
-        pytest.param("a", {"a": 0, "b": -1}, "b", id="it came while this one looked"),
-        pytest.param("", {"a": 5}, None, id="a person, and one cluster"),
-        pytest.param("", {"a": 5, "b": 6}, "b", id="a person, and two"),
-        pytest.param("", {}, None, id="a person, and none"),
+        pytest.param("b", {"a": 20, "b": 0}, "a", id="seen from the other cluster"),
+        pytest.param("a", {"a": 0, "b": GONE - 1}, "b", id="recreated, predecessor recently active"),
+        pytest.param("a", {"a": 0, "b": GONE}, None, id="recreated long ago"),
+        pytest.param("a", {"a": 0, "b": GONE, "c": 30}, "c", id="one expired and one active"),
+        pytest.param("a", {"a": 0, "b": -1}, "b", id="note written during the check"),
+        pytest.param("", {"a": 5}, None, id="manual run, one cluster"),
+        pytest.param("", {"a": 5, "b": 6}, "b", id="manual run, two clusters"),
+        pytest.param("", {}, None, id="manual run, no cluster"),
     ],
 )
-def test_who_else_is_here(own: str, hours: dict[str, float], other: str | None) -> None:
+def test_recent_note_of_another_cluster_marks_the_folder_as_shared(
+    own: str, hours: dict[str, float], other: str | None
+) -> None:
     found = check_shared_folder(own, {uid: NOW - ago * HOUR for uid, ago in hours.items()}, NOW)
     if other is None:
         assert found is None
@@ -44,21 +46,21 @@ def test_who_else_is_here(own: str, hours: dict[str, float], other: str | None) 
         assert f"{NOW + GONE_AFTER - hours[other] * HOUR:%Y-%m-%d %H:%M} UTC" in (found or "")
 
 
-def test_one_that_lives_comes_before_it_counts_as_gone_and_one_that_is_gone_calls_nobody() -> None:
+def test_note_outlasts_the_refresh_interval_and_expires_before_the_alert() -> None:
     assert STARVED + LONGEST_PAUSE < GONE_AFTER < FROZEN_LONG
 
 
-@pytest.mark.parametrize(("reason", "noted", "goes_on"), [
+@pytest.mark.parametrize(("reason", "note_size", "continues"), [
     (Reason.STORE_FULL, 12, True), (Reason.STORE_FULL, None, False), (Reason.STORE_UNAVAILABLE, 12, False),
 ])  # fmt: skip
-def test_a_full_store_is_cleared_by_whoever_noted_himself_before(
-    reason: Reason, noted: int | None, goes_on: bool
+def test_full_store_is_tolerated_only_if_the_note_already_exists(
+    reason: Reason, note_size: int | None, continues: bool
 ) -> None:
     def put(*_: object) -> None:
         raise Unavailable("no", reason=reason)
 
-    store: Any = SimpleNamespace(put=put, size=lambda _: noted)
-    if goes_on:
+    store: Any = SimpleNamespace(put=put, size=lambda _: note_size)
+    if continues:
         sharing.write_note(store, "a")
         return
     with pytest.raises(Unavailable):

@@ -1,4 +1,4 @@
-"""When stores are looked at, and how a cluster says that its archive is expired."""
+"""When store maintenance runs, and how a cluster reports the expiry of its WAL archive."""
 
 from __future__ import annotations
 
@@ -30,30 +30,30 @@ FACTS = MaintenanceFacts(now=NOW, filled=True, newest_backup=NOW - 2 * HOUR, bus
 
 
 @pytest.mark.parametrize(
-    ("change", "wanted"),
+    ("change", "expected"),
     [
         pytest.param({}, False, id="nothing new"),
-        pytest.param({"last": None}, True, id="never looked at"),
-        pytest.param({"last": None, "filled": False}, False, id="nothing in it yet"),
-        pytest.param({"last": None, "busy": True}, False, id="the first backup is being made"),
+        pytest.param({"last": None}, True, id="never run"),
+        pytest.param({"last": None, "filled": False}, False, id="empty store"),
+        pytest.param({"last": None, "busy": True}, False, id="first backup is running"),
         pytest.param({"newest_backup": NOW - MINUTE}, True, id="after a backup"),
-        pytest.param({"newest_backup": NOW - MINUTE, "busy": True}, False, id="never beside another"),
-        pytest.param({"asked": True}, True, id="a person asked"),
-        pytest.param({"last": replace(RAN, again=NOW + MINUTE)}, False, id="what is marked waits"),
-        pytest.param({"last": replace(RAN, again=NOW)}, True, id="what was marked may go"),
+        pytest.param({"newest_backup": NOW - MINUTE, "busy": True}, False, id="not during another operation"),
+        pytest.param({"asked": True}, True, id="requested manually"),
+        pytest.param({"last": replace(RAN, again=NOW + MINUTE)}, False, id="marked files still wait"),
+        pytest.param({"last": replace(RAN, again=NOW)}, True, id="marked files are due"),
         pytest.param({"last": replace(RAN, started=NOW - DAILY)}, True, id="daily"),
-        pytest.param({"last": replace(RAN, finished=None), "newest_backup": NOW}, False, id="one is at work"),
+        pytest.param({"last": replace(RAN, finished=None), "newest_backup": NOW}, False, id="already running"),
         pytest.param({"last": replace(RAN, failures=1), "newest_backup": NOW}, True, id="failed a while ago"),
-        pytest.param({"last": replace(RAN, failures=9), "newest_backup": NOW}, False, id="fails again and again"),
-        pytest.param({"last": replace(RAN, failures=999, finished=NOW - LONGEST_PAUSE)}, True, id="but never for ever"),
-        pytest.param({"last": replace(RAN, started=NOW + 9 * DAILY)}, True, id="a clock that was put right"),
+        pytest.param({"last": replace(RAN, failures=9), "newest_backup": NOW}, False, id="repeated failures back off"),
+        pytest.param({"last": replace(RAN, failures=999, finished=NOW - LONGEST_PAUSE)}, True, id="backoff is bounded"),
+        pytest.param({"last": replace(RAN, started=NOW + 9 * DAILY)}, True, id="clock was corrected"),
         pytest.param(
             {"busy": True, "last": replace(RAN, started=NOW - 9 * DAILY, finished=NOW - STARVED)}, True, id="starved"
         ),
     ],
 )
-def test_when(change: dict[str, Any], wanted: bool) -> None:
-    assert due(replace(FACTS, **change)) is wanted
+def test_maintenance_runs_only_when_due(change: dict[str, Any], expected: bool) -> None:
+    assert due(replace(FACTS, **change)) is expected
 
 
 @given(
@@ -66,7 +66,7 @@ def test_when(change: dict[str, Any], wanted: bool) -> None:
     ),
     st.booleans(),
 )
-def test_a_run_that_is_over_is_followed_by_another_within_two_days_and_a_half(last: LastRun, busy: bool) -> None:
+def test_finished_run_is_followed_by_another_within_two_and_a_half_days(last: LastRun, busy: bool) -> None:
     later = max(last.started, NOW) + STARVED + LONGEST_PAUSE
     facts = replace(FACTS, now=later, last=replace(last, finished=max(last.started, NOW)), busy=busy)
     assert due(facts)
@@ -90,7 +90,7 @@ EXPIRY = Expiry(now=NOW, automatic=True, ran=True, outcome="3 files stay.")
         ({"failures": 1, "error": "away", "ran": False}, "False", "ExpiryFailed"),
     ],
 )
-def test_how_it_stands(change: dict[str, Any], status: str, reason: str) -> None:
+def test_expiry_status_and_reason(change: dict[str, Any], status: str, reason: str) -> None:
     found = expiry_verdict(replace(EXPIRY, **change))
     assert found[:2] == (status, reason)
     assert found[2]

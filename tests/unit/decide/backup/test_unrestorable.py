@@ -45,5 +45,5 @@ def test_no_increment_builds_on_an_unrestorable_backup(backups, expected):
     assert needs_full_backup(backups, "main") is expected
 
 
-def test_a_deploy_does_not_accept_it():
+def test_deploy_does_not_accept_an_unrestorable_backup():
     assert await_backup(backup_outcome("1", physical("1", failed=True))).state is WaitState.FAILED

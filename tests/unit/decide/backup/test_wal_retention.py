@@ -1,4 +1,4 @@
-"""Retention of the WAL archive: what may go, when it goes, and that no backup ever reaches less far for it."""
+"""WAL retention: which files are deleted and when, without reducing any backup's recovery range."""
 
 from __future__ import annotations
 
@@ -51,7 +51,7 @@ def names(*files: WalFact) -> tuple[str, ...]:
     return tuple(f.name for f in files)
 
 
-def test_only_what_lies_below_every_backup_goes_oldest_first() -> None:
+def test_only_wal_before_every_backup_is_deleted_oldest_first() -> None:
     files = [segment(1, n) for n in (4, 1, 3, 2)]
     found = plan_wal(archive(*files, backups=(backup(1, 3), backup(1, 4, good=False))), None)
     assert (found.gone, found.frozen) == (names(segment(1, 1), segment(1, 2)), None)
@@ -64,25 +64,25 @@ def test_the_oldest_backup_in_another_store_keeps_its_wal(starts: tuple[int, ...
     assert plan_wal(archive(*files, backups=(backup(1, 6),), elsewhere=elsewhere), None).gone == names(segment(1, 1))
 
 
-def test_parents_go_up_to_the_backup_s_own_start_and_its_history_stays() -> None:
+def test_parent_timelines_are_deleted_up_to_the_backup_and_its_history_is_kept() -> None:
     files = [segment(1, 1), segment(1, 2), segment(2, 2), segment(2, 3), segment(3, 3), history(2), history(3)]
-    files += [segment(1, 9)]  # the end of a line that was left: somebody may still want to look at it
+    files += [segment(1, 9)]  # the end of an abandoned timeline, which a user may still need
     found = plan_wal(archive(*files, backups=(backup(3, 3),)), None)
-    assert found.gone == names(segment(1, 1), segment(1, 2), segment(2, 2))  # history 2: WAL of it stays
+    assert found.gone == names(segment(1, 1), segment(1, 2), segment(2, 2))  # history 2 stays with its WAL
     assert plan_wal(archive(segment(3, 3), history(2), history(3), backups=(backup(3, 3),)), None).gone == (
         history_file(2),
     )
 
 
-def test_a_history_above_any_backup_s_timeline_stays() -> None:
+def test_history_file_above_the_timeline_of_any_backup_is_kept() -> None:
     files = [history(2), history(3), history(4), segment(4, 9)]
     assert plan_wal(archive(*files, backups=(backup(1, 8), backup(4, 9))), None).gone == ()
 
 
-@pytest.mark.parametrize("odd", [{"good": False}, {"id": "pinned", "finished": NOW - 900 * DAY}])
-def test_a_suspect_and_an_old_backup_need_their_wal_as_well(odd: dict[str, Any]) -> None:
+@pytest.mark.parametrize("overrides", [{"good": False}, {"id": "pinned", "finished": NOW - 900 * DAY}])
+def test_a_suspect_and_an_old_backup_need_their_wal_as_well(overrides: dict[str, Any]) -> None:
     files = [segment(1, n) for n in range(1, 9)]
-    found = plan_wal(archive(*files, backups=(backup(1, 3, **odd), backup(1, 8))), None)
+    found = plan_wal(archive(*files, backups=(backup(1, 3, **overrides), backup(1, 8))), None)
     assert found.gone == names(segment(1, 1), segment(1, 2))
 
 
@@ -94,13 +94,13 @@ def test_the_window_keeps_what_was_stored_lately_and_all_that_follows() -> None:
 
 
 def test_without_a_window_the_second_in_which_a_file_was_stored_does_not_matter() -> None:
-    """Stores tell whole seconds, and a small archive is filled within one."""
-    for age in (timedelta(0), timedelta(seconds=-1)):  # a store may say a later time of an object than of itself
+    """Stores report whole seconds, and a small archive can be written within one."""
+    for age in (timedelta(0), timedelta(seconds=-1)):  # an object's timestamp may be ahead of the store's clock
         files = [segment(1, 1, age), segment(1, 2, age), history(2, age)]
         assert plan_wal(archive(*files, backups=(backup(3, 9),)), timedelta(0)).gone == names(files[0], files[2])
 
 
-def test_the_newest_segment_stays_so_that_an_archive_that_was_emptied_is_known_by_it() -> None:
+def test_newest_segment_is_kept_to_detect_an_emptied_archive() -> None:
     files = [segment(1, 1), segment(2, 1), segment(2, 2), segment(1, 3)]
     assert plan_wal(archive(*files, backups=(backup(3, 9),)), None).gone == names(*files[:2], files[3])
 
@@ -115,36 +115,36 @@ def test_backups_in_other_stores_need_their_wal_as_well() -> None:
 
 
 @pytest.mark.parametrize(
-    ("change", "why"),
+    ("change", "fragment"),
     [
         pytest.param({"backups": ()}, "no good physical backup", id="no backup"),
         pytest.param({"backups": (backup(1, 9, good=False),)}, "no good physical backup", id="only a Suspect one"),
-        pytest.param({"running": ("r",)}, "is running", id="one is being made"),
+        pytest.param({"running": ("r",)}, "is running", id="backup running"),
         pytest.param({"broken": ("manifests/x",)}, "cannot be read", id="a damaged manifest"),
-        pytest.param({"lost": ("Backup x is gone.",)}, "x is gone", id="a store that was set back"),
+        pytest.param({"lost": ("Backup x is gone.",)}, "x is gone", id="rolled-back store"),
         pytest.param({"shared": "Another is here."}, "Another", id="two clusters in one folder"),
-        pytest.param({"elsewhere": (0,)}, "another store", id="a backup elsewhere without its place"),
+        pytest.param({"elsewhere": (0,)}, "another store", id="backup in another store without a position"),
         pytest.param(
             {"backups": (backup(1, 9), backup(1, 9, id="x", authentic=False, good=False))},
             "cannot be authenticated",
             id="forged",
         ),
-        pytest.param({"backups": (backup(1, 9, segment_size=1 << 20),)}, "segments of", id="other segments"),
+        pytest.param({"backups": (backup(1, 9, segment_size=1 << 20),)}, "segments of", id="other segment size"),
         pytest.param({"backups": (backup(1, 0, offset=0),)}, "start position", id="no start"),
         pytest.param({"backups": (backup(1, 9, finished=NOW + DAY),)}, "future", id="future backup"),
         pytest.param({"files": (segment(1, 1, -DAY),)}, "future", id="future file"),
     ],
 )
-def test_any_doubt_freezes_and_takes_the_mark_back(change: dict[str, Any], why: str) -> None:
+def test_any_doubt_freezes_retention_and_removes_the_mark(change: dict[str, Any], fragment: str) -> None:
     doubtful = replace(archive(segment(1, 1), backups=(backup(1, 9),)), **change)
     found = plan_wal(doubtful, None)
     assert found.gone == ()
-    assert why in (found.frozen or "")
+    assert fragment in (found.frozen or "")
     assert next_step(found, Mark(9 * SEGMENT_SIZE, NOW - DAY), doubtful).step is WalRetentionStep.UNMARK
     assert next_step(found, None, doubtful).step is WalRetentionStep.NOTHING
 
 
-def test_mark_wait_delete() -> None:
+def test_wal_is_marked_and_deleted_only_after_a_wait() -> None:
     known = archive(segment(1, 1), segment(1, 2), segment(1, 3), backups=(backup(1, 3),))
     plan = plan_wal(known, None)
     assert next_step(plan, None, known).step is WalRetentionStep.MARK
@@ -152,7 +152,7 @@ def test_mark_wait_delete() -> None:
     old = NOW - WAIT
     assert next_step(plan, Mark(plan.before, young), known).step is WalRetentionStep.WAIT
     assert next_step(plan, Mark(plan.before, old), known).gone == names(segment(1, 1), segment(1, 2))
-    # Less was marked than may go by now: only that goes. More was marked than may go now: only what may.
+    # A file is deleted only if it was marked and is still deletable.
     assert next_step(plan, Mark(2 * SEGMENT_SIZE, old), known).gone == names(segment(1, 1))
     assert next_step(plan, Mark(99 * SEGMENT_SIZE, old), known).gone == plan.gone
     assert next_step(plan, Mark(SEGMENT_SIZE, old), known).step is WalRetentionStep.MARK
@@ -161,7 +161,7 @@ def test_mark_wait_delete() -> None:
 
 @st.composite
 def worlds(draw: st.DrawFn) -> tuple[Archive, dict[int, tuple[Switch, ...]], list[BaseBackup]]:
-    """Timelines that branch off anywhere, holes, backups anywhere on them."""
+    """Generate timelines with random forks, gaps and backups."""
     count = draw(st.integers(1, 5))
     lines: dict[int, tuple[Switch, ...]] = {1: ()}
     for timeline in range(2, count + 1):
@@ -191,13 +191,13 @@ def worlds(draw: st.DrawFn) -> tuple[Archive, dict[int, tuple[Switch, ...]], lis
 
 @given(worlds(), st.integers(0, 99), st.integers(0, 20))
 @settings(max_examples=300, deadline=None)
-def test_no_backup_reaches_less_far_after_any_part_of_the_deletion(
+def test_partial_deletion_never_reduces_the_recovery_range_of_a_backup(
     world: tuple[Archive, dict[int, tuple[Switch, ...]], list[BaseBackup]], done: int, marked: int
 ) -> None:
     before, histories, bases = world
     plan = plan_wal(before, None)
-    turn = next_step(plan, Mark(marked * SEGMENT_SIZE, NOW - DAY), before)
-    gone = set(turn.gone[:done])  # interrupted anywhere
+    decision = next_step(plan, Mark(marked * SEGMENT_SIZE, NOW - DAY), before)
+    gone = set(decision.gone[:done])  # interrupted anywhere
     after = replace(before, files=tuple(f for f in before.files if f.name not in gone))
     left = {t: line for t, line in histories.items() if history_file(t) not in gone}
 
@@ -208,17 +208,17 @@ def test_no_backup_reaches_less_far_after_any_part_of_the_deletion(
         return recovery(bases, found, read).reaches
 
     assert reaches(after, left) == reaches(before, histories)
-    # What stays is planned the same way: a run that was killed is only repeated.
+    # The remaining files get the same plan, so a killed run can be repeated.
     again = plan_wal(after, None)
     assert (again.before, set(again.gone) | gone) == (plan.before, set(plan.gone) | gone)
-    # And no history is left out of the numbers that PostgreSQL counts up from a backup's timeline.
+    # PostgreSQL probes history files upwards from a backup's timeline, so none of those may be missing.
     lowest = min(b.timeline for b in before.backups)
     assert all(int(name[:8], 16) < lowest for name in gone if name.endswith(".history"))
 
 
 def test_the_segment_that_the_controller_remembers_stays() -> None:
-    """The word of the run that marked was lost. Were this one's lost too, the next would call the archive set back."""
+    """The marking run's result was lost. If this one is lost too, the next run must not report a rollback."""
     files = [segment(1, n) for n in (1, 2, 3, 4)]
     found = archive(*files, backups=(backup(1, 4),), remembered=segment(1, 2).name)
-    turn = next_step(plan_wal(found, None), Mark(4 * SEGMENT_SIZE, NOW - 2 * WAIT), found)
-    assert (turn.step, turn.gone) == (WalRetentionStep.DELETE, names(segment(1, 1)))
+    decision = next_step(plan_wal(found, None), Mark(4 * SEGMENT_SIZE, NOW - 2 * WAIT), found)
+    assert (decision.step, decision.gone) == (WalRetentionStep.DELETE, names(segment(1, 1)))

@@ -1,4 +1,4 @@
-"""Which certificates are due; and that no order of steps leaves anybody with one that it cannot check."""
+"""Which certificates are due for renewal, and that every Pod can verify its peers at each step of a rotation."""
 
 from __future__ import annotations
 
@@ -28,63 +28,65 @@ NOW = datetime(2026, 1, 1, tzinfo=UTC)
 HOSTS = frozenset({"orders-1"})
 
 
-def certificate(name: str, issuer: str, made: datetime, life: timedelta) -> Certificate:
-    return Certificate(name, name, issuer, HOSTS, made, made + life)
+def certificate(name: str, issuer: str, issued: datetime, life: timedelta) -> Certificate:
+    return Certificate(name, name, issuer, HOSTS, issued, issued + life)
 
 
-def authority(made: datetime = NOW) -> CertificateAuthority:
-    return CertificateAuthority(certificate("ca1", "", made, AUTHORITY_LIFE), usable=True)
+def make_ca(issued: datetime = NOW) -> CertificateAuthority:
+    return CertificateAuthority(certificate("ca1", "", issued, AUTHORITY_LIFE), usable=True)
 
 
-def leaf(made: datetime = NOW, issuer: str = "ca1", **more: object) -> Leaf:
+def leaf(issued: datetime = NOW, issuer: str = "ca1", **more: object) -> Leaf:
     bundle = frozenset({"ca1"})
-    return replace(Leaf("orders-1-tls", HOSTS, certificate("l", issuer, made, LEAF_LIFE), bundle), **more)  # type: ignore[arg-type]  # fields by name
+    return replace(Leaf("orders-1-tls", HOSTS, certificate("l", issuer, issued, LEAF_LIFE), bundle), **more)  # type: ignore[arg-type]  # fields by name
 
 
-def test_nothing_there_makes_everything() -> None:
+def test_new_cluster_gets_a_ca_and_all_certificates() -> None:
     plan = plan_certificates(None, [Leaf("a", HOSTS), Leaf("b", HOSTS)], NOW)
     assert (plan.authority, plan.issue) == (CaRotationStep.MAKE, ("a", "b"))
 
 
-def test_all_well_is_left_alone() -> None:
-    plan = plan_certificates(authority(), [leaf()], NOW + timedelta(days=59))
+def test_valid_certificates_are_left_alone() -> None:
+    plan = plan_certificates(make_ca(), [leaf()], NOW + timedelta(days=59))
     assert (plan.authority, plan.issue, plan.refresh) == (None, (), ())
 
 
 @pytest.mark.parametrize(
     "bad",
     [
-        leaf(made=NOW - LEAF_LIFE * 2 / 3),
+        leaf(issued=NOW - LEAF_LIFE * 2 / 3),
         leaf(issuer="other"),
         leaf(hosts=frozenset({"orders-1", "new"})),
         leaf(certificate=None),
     ],
 )
 def test_a_leaf_that_is_due_wrong_or_missing_is_issued(bad: Leaf) -> None:
-    assert plan_certificates(authority(), [bad], NOW).issue == ("orders-1-tls",)
+    assert plan_certificates(make_ca(), [bad], NOW).issue == ("orders-1-tls",)
 
 
 @pytest.mark.parametrize("stale", [leaf(bundle=frozenset()), leaf(whole=False)])
-def test_a_leaf_that_trusts_too_little_keeps_its_key(stale: Leaf) -> None:
-    plan = plan_certificates(authority(), [stale], NOW)
+def test_leaf_with_a_stale_trust_bundle_is_refreshed_and_keeps_its_key(stale: Leaf) -> None:
+    plan = plan_certificates(make_ca(), [stale], NOW)
     assert (plan.issue, plan.refresh) == ((), ("orders-1-tls",))
 
 
-def test_a_new_authority_in_place_of_a_deleted_one_is_published_before_it_signs() -> None:
-    """Kubelets bring Secrets at different times, and nobody may meet a certificate that he can't check yet."""
+def test_replacement_for_a_deleted_ca_is_published_before_it_signs() -> None:
+    """Kubelets deliver Secrets at different times, and no Pod may be shown a certificate that it cannot verify yet."""
     lost = plan_certificates(None, [leaf(), Leaf("new", HOSTS)], NOW)
     assert (lost.authority, lost.issue, lost.refresh) == (CaRotationStep.MAKE, ("new",), ("orders-1-tls",))
-    former = authority(NOW - LEAF_LIFE).current
-    made = CertificateAuthority(certificate("ca2", "", NOW, AUTHORITY_LIFE), usable=True, previous=former)
-    known = leaf(bundle=frozenset({"ca1", "ca2"}), made=NOW - timedelta(days=70))
-    soon = plan_certificates(made, [known], NOW + PUBLISHED / 2)
+    former = make_ca(NOW - LEAF_LIFE).current
+    issued = CertificateAuthority(certificate("ca2", "", NOW, AUTHORITY_LIFE), usable=True, previous=former)
+    known = leaf(bundle=frozenset({"ca1", "ca2"}), issued=NOW - timedelta(days=70))
+    soon = plan_certificates(issued, [known], NOW + PUBLISHED / 2)
     assert (soon.authority, soon.issue, soon.refresh) == (None, (), ())
-    assert plan_certificates(made, [known], NOW + PUBLISHED).issue == ("orders-1-tls",)
-    assert plan_certificates(made, [leaf(issuer="other")], NOW).issue == ("orders-1-tls",), "nobody trusts that one"
+    assert plan_certificates(issued, [known], NOW + PUBLISHED).issue == ("orders-1-tls",)
+    assert plan_certificates(issued, [leaf(issuer="other")], NOW).issue == ("orders-1-tls",), (
+        "no Pod trusts that issuer"
+    )
 
 
-def test_an_authority_that_is_deleted_twice_in_a_day_leaves_what_certificates_rest_on() -> None:
-    view = ClusterView({}, NOW, blueprint(), None, {}, {})  # type: ignore[arg-type]  # no facts are asked for
+def test_ca_deleted_twice_in_a_day_keeps_the_issuer_of_current_certificates_trusted() -> None:
+    view = ClusterView({}, NOW, blueprint(), None, {}, {})  # type: ignore[arg-type]  # facts are unused
     first, second = (pki.create_ca("orders", "prod", NOW) for _ in range(2))
     mine = pki.issue(first, "orders-1", ["orders-1"], NOW, server=True)
     data = {"tls.crt": mine.certificate, "ca.crt": second.certificate + first.certificate, "heartbeat.key": "h"}
@@ -95,8 +97,8 @@ def test_an_authority_that_is_deleted_twice_in_a_day_leaves_what_certificates_re
     assert pki.fingerprints(after["ca.crt"]) >= pki.fingerprints(first.certificate)
 
 
-def test_an_unreadable_authority_is_never_replaced_silently() -> None:
-    plan = plan_certificates(replace(authority(), usable=False), [leaf()], NOW)
+def test_unreadable_ca_is_never_replaced_silently() -> None:
+    plan = plan_certificates(replace(make_ca(), usable=False), [leaf()], NOW)
     assert plan.broken
     assert (plan.authority, plan.issue) == (None, ())
 
@@ -107,7 +109,7 @@ class Rotation:
 
     now: datetime = NOW
     serial: int = 1
-    ca: CertificateAuthority = field(default_factory=authority)
+    ca: CertificateAuthority = field(default_factory=make_ca)
     secrets: dict[str, Leaf] = field(default_factory=dict)
     seen: dict[str, Leaf] = field(default_factory=dict)
 
@@ -119,8 +121,8 @@ class Rotation:
         match plan.authority:
             case CaRotationStep.PREPARE:
                 self.serial += 1
-                made = certificate(f"ca{self.serial}", "", self.now, AUTHORITY_LIFE)
-                self.ca = replace(self.ca, next=made)
+                issued = certificate(f"ca{self.serial}", "", self.now, AUTHORITY_LIFE)
+                self.ca = replace(self.ca, next=issued)
             case CaRotationStep.SWITCH:
                 self.ca = replace(self.ca, current=self.ca.next, next=None, previous=self.ca.current)
             case CaRotationStep.DROP:
@@ -128,12 +130,12 @@ class Rotation:
         assert self.ca.current is not None
         for name in (*plan.issue, *plan.refresh):
             old = self.secrets[name]
-            made = certificate(f"{name}{self.now}", self.ca.current.key_id, self.now, LEAF_LIFE)
-            kept = old.certificate if name in plan.refresh else made
+            issued = certificate(f"{name}{self.now}", self.ca.current.key_id, self.now, LEAF_LIFE)
+            kept = old.certificate if name in plan.refresh else issued
             self.secrets[name] = replace(old, certificate=kept, bundle=self.trusted())
 
     def check(self) -> None:
-        """Everybody who runs can check everybody else's certificate."""
+        """Check that every Pod can verify every other Pod's certificate."""
         for one in self.seen.values():
             assert one.certificate is not None
             assert one.certificate.not_after > self.now
@@ -143,13 +145,13 @@ class Rotation:
 
 @settings(max_examples=25, deadline=None, phases=[Phase.explicit, Phase.generate])  # long lists shrink for ever
 @given(st.lists(st.tuples(st.integers(1, 20), st.booleans()), min_size=200, max_size=260))
-def test_no_rotation_ever_cuts_anybody_off(days: list[tuple[int, bool]]) -> None:
-    """Over more than one life of an authority, with pods that take on their Secret within a day."""
+def test_rotation_never_breaks_trust_between_pods(days: list[tuple[int, bool]]) -> None:
+    """The simulation spans a CA rotation, with Pods that load their Secret within a day."""
     r = Rotation()
-    r.ca = authority(NOW - AUTHORITY_LIFE * 2 / 3 + timedelta(days=100))
+    r.ca = make_ca(NOW - AUTHORITY_LIFE * 2 / 3 + timedelta(days=100))
     for name in ("a", "b"):
-        made = certificate(name, "ca1", NOW, LEAF_LIFE)
-        r.secrets[name] = Leaf(name, HOSTS, made, frozenset({"ca1"}))
+        issued = certificate(name, "ca1", NOW, LEAF_LIFE)
+        r.secrets[name] = Leaf(name, HOSTS, issued, frozenset({"ca1"}))
     r.seen = dict(r.secrets)
     for count, twice in days:
         r.now += timedelta(days=count)
@@ -163,9 +165,9 @@ def test_no_rotation_ever_cuts_anybody_off(days: list[tuple[int, bool]]) -> None
     assert r.ca.current.fingerprint != "ca1"
 
 
-def test_a_next_authority_does_not_sign_before_everybody_trusts_it() -> None:
+def test_next_ca_does_not_sign_before_every_pod_trusts_it() -> None:
     following = certificate("ca2", "", NOW, AUTHORITY_LIFE)
-    waiting = replace(authority(), next=following)
+    waiting = replace(make_ca(), next=following)
     both = frozenset({"ca1", "ca2"})
     later = NOW + PUBLISHED
     assert plan_certificates(waiting, [leaf(bundle=both)], NOW + PUBLISHED / 2).authority is None

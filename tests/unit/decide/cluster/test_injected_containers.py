@@ -1,4 +1,4 @@
-"""A container that somebody's webhook put beside PostgreSQL, and that fails: the database is judged by its own."""
+"""An instance's health depends on the PostgreSQL container, not on sidecars injected by a webhook."""
 
 from __future__ import annotations
 
@@ -22,7 +22,10 @@ CRASHED = {"waiting": {"reason": "CrashLoopBackOff"}}
 
 
 def pod(*, sidecar: Any, postgres: Any = RUNNING, ready: bool = True, node_lost: bool = False) -> dict[str, Any]:
-    """As a kubelet tells it, containers by name; of a lost node the conditions of the Pod change, and nothing else."""
+    """Return a Pod as the kubelet reports it, with containers sorted by name.
+
+    When its node is lost, only the Pod's conditions change.
+    """
     containers = [
         {"name": "fluent-bit", "ready": "running" in sidecar, "state": sidecar},
         {"name": "postgres", "ready": ready, "state": postgres},
@@ -36,27 +39,27 @@ def pod(*, sidecar: Any, postgres: Any = RUNNING, ready: bool = True, node_lost:
     return {"metadata": {"name": "orders-1", "uid": "u"}, "spec": {"nodeName": "n"}, "status": status}
 
 
-def test_a_sidecar_that_crashes_takes_nothing_from_the_instance() -> None:
+def test_crashing_sidecar_does_not_make_the_instance_unready() -> None:
     found = facts.pod(pod(sidecar=CRASHED))
     assert (found.running, found.ready, found.waiting) == (True, True, "")
 
 
-def test_a_sidecar_that_runs_hides_nothing() -> None:
+def test_running_sidecar_does_not_mask_a_postgres_crash() -> None:
     found = facts.pod(pod(sidecar=RUNNING, postgres=CRASHED, ready=False))
     assert (found.running, found.ready, found.waiting) == (False, False, "CrashLoopBackOff")
 
 
-def test_a_lost_node_is_one() -> None:
+def test_pod_on_a_lost_node_is_not_ready() -> None:
     assert not facts.pod(pod(sidecar=RUNNING, node_lost=True)).ready
 
 
 @pytest.mark.parametrize(("sidecar", "since"), [(RUNNING, parse_time(AT)), (CRASHED, None)])
-def test_since_when_it_is_unready_is_not_told_by_another_container(sidecar: Any, since: Any) -> None:
+def test_unready_since_is_unknown_while_a_sidecar_fails_too(sidecar: Any, since: Any) -> None:
     assert facts.pod(pod(sidecar=sidecar, ready=False)).ready_changed == since
 
 
-def test_what_serves_is_replaced_in_its_turn_though_its_pods_are_never_ready() -> None:
-    """By the kubelet's word alone all three would be deleted one after the other, and the primary without an heir."""
+def test_rollout_keeps_its_order_when_serving_pods_are_never_ready() -> None:
+    """Relying on Pod readiness alone would delete all three in a row, the primary without a switchover."""
     w = world(3)
     assert w.settle().verdict.standing is Readiness.READY
     w.log.clear()

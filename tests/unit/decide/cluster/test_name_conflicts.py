@@ -1,4 +1,4 @@
-"""Somebody else's objects of names that a cluster wants: they are left alone, and a cluster that runs goes on."""
+"""Foreign objects whose names a cluster needs are left untouched, and a running cluster keeps running."""
 
 from __future__ import annotations
 
@@ -37,13 +37,13 @@ def running(count: int = 3) -> World:
     return w
 
 
-def stuck(facts: ClusterSnapshot, instance: str) -> ClusterSnapshot:
-    """As it is gathered when the certificate of this instance is somebody else's."""
+def with_foreign_certificate(facts: ClusterSnapshot, instance: str) -> ClusterSnapshot:
+    """Return the snapshot in which the instance's certificate Secret belongs to another owner."""
     instances = tuple(replace(i, taken=i.name == instance) for i in facts.instances)
     return replace(facts, taken=(Ref("Secret", f"{instance}-tls"),), instances=instances)
 
 
-def test_a_new_cluster_makes_nothing_beside_a_stranger_s_object() -> None:
+def test_new_cluster_creates_nothing_while_a_name_is_taken() -> None:
     plan = decide(replace(world(3).facts(), taken=(ACCOUNT,), missing=(ACCOUNT, BUDGET)), START)
     assert plan.actions == ()
     assert (plan.verdict.standing, plan.verdict.reason) == (Readiness.STALLED, "NameTaken")
@@ -53,18 +53,18 @@ def test_a_new_cluster_makes_nothing_beside_a_stranger_s_object() -> None:
     )
 
 
-def test_the_way_to_hand_a_secret_over_is_said_where_its_content_is_kept() -> None:
+def test_adoption_by_label_is_suggested_only_for_secrets_whose_content_is_kept() -> None:
     facts = world(3).facts()
-    said = decide(replace(facts, taken=(Ref("Secret", "orders-app"),)), START).verdict.message
-    assert "label Secret orders-app matriarch.dev/cluster=orders" in said
+    message = decide(replace(facts, taken=(Ref("Secret", "orders-app"),)), START).verdict.message
+    assert "label Secret orders-app matriarch.dev/cluster=orders" in message
     several = tuple(Ref("Secret", f"orders-{i}-tls") for i in range(1, 7))
-    said = decide(replace(facts, taken=several), START).verdict.message
-    assert "and 2 more already exist" in said
-    assert "label" not in said
+    message = decide(replace(facts, taken=several), START).verdict.message
+    assert "and 2 more already exist" in message
+    assert "label" not in message
 
 
-def test_data_that_a_former_resource_left_does_not_make_a_cluster_run() -> None:
-    """Or its Pods would run as the stranger's account from the second look on."""
+def test_retained_volumes_do_not_count_as_a_running_cluster() -> None:
+    """Otherwise the Pods would run under the foreign ServiceAccount from the second reconcile on."""
     w = running()
     w.pods.clear()
     w.memory = SavedState()
@@ -74,7 +74,7 @@ def test_data_that_a_former_resource_left_does_not_make_a_cluster_run() -> None:
         w.memory = plan.memory
 
 
-def test_a_cluster_that_runs_does_everything_else() -> None:
+def test_running_cluster_reconciles_all_objects_without_a_conflict() -> None:
     w = running()
     del w.pods["orders-3"], w.claims["orders-3"]
     app = Ref("Secret", "orders-app")
@@ -96,36 +96,36 @@ def test_a_cluster_that_runs_does_everything_else() -> None:
     assert any((c.type, c.status) == ("Available", "True") for c in cluster_conditions(facts, plan.verdict, w.now))
 
 
-def test_no_certificate_is_made_by_a_stranger_s_authority() -> None:
+def test_no_certificate_is_issued_by_a_foreign_ca() -> None:
     due = CertificatePlan(CaRotationStep.MAKE, issue=("orders-1-tls",))
     facts = replace(running().facts(), taken=(Ref("Secret", "orders-ca"),), certificates=due)
     assert not any(isinstance(a, Certify) for a in decide(facts, START).actions)
 
 
-def test_no_pod_is_taken_away_that_could_not_be_made_again() -> None:
+def test_pod_is_not_deleted_if_it_cannot_be_recreated() -> None:
     w = running()
     w.image = "v2"
     assert any(isinstance(a, DeletePod) for a in decide(w.facts(), w.now).actions)
     for name in names(3):
-        actions = decide(stuck(w.facts(), name), w.now).actions
+        actions = decide(with_foreign_certificate(w.facts(), name), w.now).actions
         assert not any(isinstance(a, DeletePod) and a.instance == name for a in actions)
     del w.pods["orders-3"]
     assert CreatePod("orders-3") in decide(w.facts(), w.now).actions
-    assert CreatePod("orders-3") not in decide(stuck(w.facts(), "orders-3"), w.now).actions
+    assert CreatePod("orders-3") not in decide(with_foreign_certificate(w.facts(), "orders-3"), w.now).actions
 
 
-def test_what_leaves_leaves() -> None:
+def test_scale_down_proceeds_despite_a_name_conflict() -> None:
     w = running()
     w.desired = replace(w.desired, instances=names(2))
     for _ in range(10):
-        plan = decide(stuck(w.facts(), "orders-3"), w.now)
+        plan = decide(with_foreign_certificate(w.facts(), "orders-3"), w.now)
         for action in plan.actions:
             w.carry_out(action)
         w.tick()
     assert "orders-3" not in w.pods
 
 
-def test_a_failover_is_told_first_and_a_switchover_goes_on() -> None:
+def test_name_conflict_neither_blocks_a_switchover_nor_masks_a_failover() -> None:
     w = running()
     w.desired = replace(w.desired, primary="orders-2")
     assert any(isinstance(a, BeginSwitchover) for a in decide(replace(w.facts(), taken=(BUDGET,)), w.now).actions)
@@ -135,7 +135,7 @@ def test_a_failover_is_told_first_and_a_switchover_goes_on() -> None:
     assert "PodDisruptionBudget orders already exists" in plan.verdict.message
 
 
-def test_a_lease_that_says_nothing_of_us_is_a_damaged_one_where_ours_was() -> None:
+def test_unrecognized_lease_is_repaired_only_for_an_existing_cluster() -> None:
     w = running()
     lease = Ref("Lease", "orders")
     assert w.lease is not None
@@ -146,15 +146,15 @@ def test_a_lease_that_says_nothing_of_us_is_a_damaged_one_where_ours_was() -> No
     assert decide(new, START).verdict.reason == "NameTaken"
 
 
-def test_a_volume_that_was_brought_back_may_be_handed_over() -> None:
+def test_adoption_by_label_is_suggested_for_a_restored_pvc() -> None:
     w = running()
     w.pods.clear()
     w.claims = {"orders-1": Claim("u", SIZE)}
-    brought = replace(w.facts(), taken=(Ref("PersistentVolumeClaim", "orders-2"),))
-    assert "label PersistentVolumeClaim orders-2" in decide(brought, w.now).verdict.message
+    restored = replace(w.facts(), taken=(Ref("PersistentVolumeClaim", "orders-2"),))
+    assert "label PersistentVolumeClaim orders-2" in decide(restored, w.now).verdict.message
 
 
-def test_a_label_that_somebody_took_away_comes_back() -> None:
+def test_removed_label_is_restored() -> None:
     pod = Ref("Pod", "orders-1")
     assert Label(pod) in decide(replace(running().facts(), unlabelled=(pod,)), START).actions
 
@@ -173,5 +173,7 @@ def test_a_label_that_somebody_took_away_comes_back() -> None:
         ("Secret", {"managedFields": [{"manager": MANAGER}], "labels": {"matriarch.dev/cluster": "other"}}, False),
     ],
 )
-def test_whose_an_object_is(kind: str, metadata: dict[str, Any], *, ours: bool) -> None:
+def test_ownership_follows_labels_owner_references_and_field_manager(
+    kind: str, metadata: dict[str, Any], *, ours: bool
+) -> None:
     assert belongs({"kind": kind, "metadata": metadata}, "orders", "u1") is ours

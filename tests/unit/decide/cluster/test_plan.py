@@ -1,4 +1,4 @@
-"""What a cluster needs next: creation, loss, restored data, another primary, deletion's traces."""
+"""The cluster planner: creation, lost objects, restores, changes of primary and interrupted deletion."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ from matriarch.decide.verdict import Readiness
 from tests.unit.support.cluster_world import SIZE, START, names, ready, world
 
 
-def test_everything_is_made_in_one_round_and_the_lease_before_any_volume() -> None:
+def test_creation_takes_one_reconcile_and_creates_the_lease_before_the_volumes() -> None:
     w = world(3)
     actions = list(decide(w.facts(), START).actions)
     assert actions[0] == CreateLease("orders-1")
@@ -37,15 +37,15 @@ def test_everything_is_made_in_one_round_and_the_lease_before_any_volume() -> No
 
 
 @pytest.mark.parametrize(("kept", "reason"), [((), "PasswordMade"), (("orders-app",), "PasswordRestored")])
-def test_clients_are_told_of_a_new_password_alone(kept: tuple[str, ...], reason: str) -> None:
+def test_only_a_newly_generated_password_raises_a_warning(kept: tuple[str, ...], reason: str) -> None:
     facts = replace(ready().facts(), passwords=("orders-app",), kept_passwords=kept)
-    (made,) = decide(facts, START).actions
-    assert isinstance(made, MakePassword)
-    assert made.event is not None
-    assert (made.secret, made.event.reason, made.event.warning) == ("orders-app", reason, not kept)
+    (action,) = decide(facts, START).actions
+    assert isinstance(action, MakePassword)
+    assert action.event is not None
+    assert (action.secret, action.event.reason, action.event.warning) == ("orders-app", reason, not kept)
 
 
-def test_while_a_restore_brings_the_data_there_is_a_volume_and_no_instance() -> None:
+def test_restore_into_a_new_cluster_creates_a_volume_but_no_pod() -> None:
     w = world(3, restore="r1", restore_name="back")
     plan = w.reconcile()
     assert [a for a in plan.actions if isinstance(a, CreateLease | CreateClaim | CreatePod)] == [
@@ -56,14 +56,14 @@ def test_while_a_restore_brings_the_data_there_is_a_volume_and_no_instance() -> 
     assert w.reconcile().actions == ()
     gone = decide(replace(w.facts(), restore_problem="Restore back, which was to bring the data, failed."), START)
     assert (gone.verdict.standing, gone.verdict.reason, gone.actions) == (Readiness.STALLED, "RestoreFailed", ())
-    w.desired = replace(w.desired, restore="", restore_name="")  # the annotation counts for the Lease's making only
+    w.desired = replace(w.desired, restore="", restore_name="")  # the annotation matters only at Lease creation
     assert w.reconcile().actions == ()
     assert w.lease is not None
     w.lease = mark_restored(w.lease, "r1")
     assert [a for a in w.reconcile().actions if isinstance(a, CreatePod)] == [CreatePod(n) for n in names(3)]
 
 
-def test_a_restore_in_place_ends_the_primary_first_and_starts_nobody() -> None:
+def test_in_place_restore_stops_the_primary_first_and_starts_no_pod() -> None:
     w = ready(3)
     assert w.lease is not None
     before = w.lease
@@ -71,7 +71,7 @@ def test_a_restore_in_place_ends_the_primary_first_and_starts_nobody() -> None:
     w.desired = replace(w.desired, instances=names(4), storage=2 * SIZE)
     plan = w.reconcile()
     assert [a.instance for a in plan.actions if isinstance(a, DeletePod)] == ["orders-1"]
-    assert {type(a) for a in plan.actions} == {DeletePod}, "nothing else is begun"
+    assert {type(a) for a in plan.actions} == {DeletePod}, "no other action starts"
     assert (plan.verdict.standing, plan.verdict.reason) == (Readiness.WORKING, "Restoring")
     w.tick()
     assert {a.instance for a in w.reconcile().actions if isinstance(a, DeletePod)} == {"orders-2", "orders-3"}
@@ -88,7 +88,7 @@ def test_a_restore_in_place_ends_the_primary_first_and_starts_nobody() -> None:
 
 
 @pytest.mark.parametrize("stop", range(6))
-def test_what_a_restore_in_place_brought_takes_the_place_of_everybody_s(stop: int) -> None:
+def test_in_place_restore_replaces_the_data_of_every_instance(stop: int) -> None:
     w = ready(3)
     assert w.lease is not None
     w.lease = suspended(w.lease, "r1")
@@ -108,7 +108,7 @@ def test_what_a_restore_in_place_brought_takes_the_place_of_everybody_s(stop: in
     assert not any(isinstance(a, DeleteClaim) for a in w.log)
 
 
-def test_restored_data_that_is_lost_before_anybody_ran_on_it_is_said_and_no_empty_volume_made() -> None:
+def test_restored_volume_lost_before_first_start_is_reported_and_not_recreated() -> None:
     w = ready(3)
     assert w.lease is not None
     w.lease = mark_restored(suspended(w.lease, "r1"), "r1")
@@ -123,7 +123,7 @@ def test_restored_data_that_is_lost_before_anybody_ran_on_it_is_said_and_no_empt
     assert "elect" not in plan.verdict.message
 
 
-def test_a_hold_is_taken_back_and_pods_end_also_under_a_spec_that_is_refused() -> None:
+def test_invalid_spec_does_not_block_stopping_pods_or_releasing_a_restore_hold() -> None:
     w = ready(3)
     assert w.lease is not None
     w.lease = suspended(w.lease, "r1")
@@ -142,7 +142,7 @@ def test_a_delayed_replica_neither_initialises_nor_stays_primary() -> None:
     assert any(isinstance(a, BeginSwitchover) for a in decide(w.facts(), START).actions)
 
 
-def test_the_wanted_primary_is_the_one_that_initialises() -> None:
+def test_desired_primary_bootstraps_the_cluster() -> None:
     w = world(3, primary="orders-3")
     assert CreateLease("orders-3") in decide(w.facts(), START).actions
     w.settle()
@@ -165,7 +165,7 @@ def test_an_invalid_spec_changes_nothing() -> None:
     assert "spec.version: unknown" in plan.verdict.message
 
 
-def test_a_cluster_is_kept_by_the_last_spec_that_was_taken() -> None:
+def test_cluster_is_maintained_with_the_last_accepted_spec() -> None:
     w = ready(3)
     rejected = replace(w.facts(), rejected=("spec.parameters: work_men is not known",))
     plan = decide(rejected, START)
@@ -176,7 +176,7 @@ def test_a_cluster_is_kept_by_the_last_spec_that_was_taken() -> None:
     )
     assert CreatePod("orders-3") in decide(lost, START).actions
     gone = decide(replace(rejected, lease=None), START)
-    assert gone.verdict.reason == "LeaseLost", "what is more urgent is said first"
+    assert gone.verdict.reason == "LeaseLost", "the more urgent problem sets the reason"
     assert "work_men" in gone.verdict.message
 
 
@@ -188,7 +188,7 @@ def test_nothing_is_initialised_while_anything_shows_that_data_existed(trace: st
     else:
         w.memory = SavedState(system_identifier="7711")
     plan = decide(w.facts(), START)
-    assert plan.actions == ((CreatePod("orders-2"),) if trace == "claim" else ()), "its copy of the Lease may be there"
+    assert plan.actions == ((CreatePod("orders-2"),) if trace == "claim" else ()), "the volume may hold a Lease copy"
     assert plan.verdict.reason == "LeaseLost"
     later = decide(replace(w.facts(), memory=replace(w.memory, not_ready_since=START)), START + timedelta(minutes=2))
     assert (later.verdict.standing, later.verdict.reason) == (Readiness.STALLED, "LeaseLost")
@@ -209,7 +209,7 @@ def test_a_lease_whose_members_lost_all_volumes_stops_everything() -> None:
     assert (plan.actions, plan.verdict.reason) == ((), "DataMissing")
 
 
-def test_one_lost_volume_is_made_anew() -> None:
+def test_single_lost_volume_is_recreated() -> None:
     w = ready(3)
     del w.pods["orders-3"], w.claims["orders-3"], w.members["orders-3"]
     actions = decide(w.facts(), w.now).actions
@@ -218,8 +218,8 @@ def test_one_lost_volume_is_made_anew() -> None:
     assert w.settle().verdict.standing is Readiness.READY
 
 
-def test_a_volume_is_as_large_as_those_that_somebody_enlarged() -> None:
-    """The copy has to fit, and the spec may not say yet how large they are."""
+def test_new_volume_matches_manually_expanded_volumes() -> None:
+    """The clone has to fit, and the spec may not have the new size yet."""
     w = ready(3)
     w.claims = {n: replace(c, requested=2 * SIZE) for n, c in w.claims.items()}
     del w.pods["orders-3"], w.claims["orders-3"], w.members["orders-3"]
@@ -228,7 +228,7 @@ def test_a_volume_is_as_large_as_those_that_somebody_enlarged() -> None:
     assert CreateClaim("orders-3") in decide(w.facts(), w.now).actions
 
 
-def test_no_pod_on_a_volume_that_somebody_deletes() -> None:
+def test_no_pod_is_created_on_a_terminating_pvc() -> None:
     w = ready(3)
     w.claims["orders-3"] = replace(w.claims["orders-3"], terminating=True)
     del w.pods["orders-3"]
@@ -250,18 +250,18 @@ def test_volumes_grow() -> None:
 
 
 class TestErasure:
-    """A deletion with its data had begun when the resource came back."""
+    """The resource is recreated while its predecessor's data is being deleted."""
 
     def test_volumes_that_are_still_there_are_adopted(self) -> None:
         plan = decide(replace(ready(3).facts(), erasing=True), START)
         assert plan.actions == (ForgetErasure(),)
 
-    def test_volumes_that_go_are_waited_for(self) -> None:
+    def test_terminating_volumes_are_awaited(self) -> None:
         w = ready(3)
         w.claims = {n: replace(c, terminating=True) for n, c in w.claims.items()}
         assert decide(replace(w.facts(), erasing=True), START).actions == ()
 
-    def test_then_the_lease_goes_and_a_new_cluster_begins(self) -> None:
+    def test_erasure_finishes_once_the_volumes_are_gone(self) -> None:
         w = ready(3)
         w.pods = {}
         w.claims = {}
@@ -270,19 +270,19 @@ class TestErasure:
         assert plan.memory.system_identifier == ""
 
 
-def test_a_failover_is_told_once() -> None:
+def test_failover_is_announced_once() -> None:
     w = ready(3)
     del w.pods["orders-1"]
     w.tick()
-    told = []
+    events = []
     for _ in range(10):
-        told += [a for a in w.reconcile().actions if isinstance(a, Announce)]
+        events += [a for a in w.reconcile().actions if isinstance(a, Announce)]
         w.tick()
-    assert [a.reason for a in told] == ["FailedOver"]
+    assert [a.reason for a in events] == ["FailedOver"]
     assert w.memory.failed_over is not None
 
 
-def test_a_wish_for_a_primary_that_failed_over_does_not_flap() -> None:
+def test_spec_primary_does_not_switch_back_after_a_failover() -> None:
     w = ready(3, primary="orders-1")
     del w.pods["orders-1"]
     w.tick()
@@ -295,9 +295,11 @@ def test_a_wish_for_a_primary_that_failed_over_does_not_flap() -> None:
     assert not any(isinstance(a, BeginSwitchover) for a in w.log)
 
 
-@pytest.mark.parametrize(("says", "lasts"), [(("orders-2", "running", ""), 300), (None, 60)])
-def test_a_switchover_runs_for_as_long_as_the_primary_is_at_it(says: tuple[str, str, str] | None, lasts: int) -> None:
-    """A checkpoint, late replay and poolers may take minutes; meanwhile nobody replaces the heir's Pod."""
+@pytest.mark.parametrize(("reported", "timeout"), [(("orders-2", "running", ""), 300), (None, 60)])
+def test_switchover_timeout_is_longer_while_the_primary_reports_progress(
+    reported: tuple[str, str, str] | None, timeout: int
+) -> None:
+    """The checkpoint, replay and poolers may take minutes. The target's Pod must not be replaced meanwhile."""
     w = world(3)
     w.settle()
     w.image = "v2"
@@ -305,23 +307,23 @@ def test_a_switchover_runs_for_as_long_as_the_primary_is_at_it(says: tuple[str, 
     facts = replace(w.facts(), memory=replace(w.memory, switchover=begun))
     one, *rest = facts.instances
     assert one.agent is not None
-    facts = replace(facts, instances=(replace(one, agent=replace(one.agent, switchover=says)), *rest))
-    for seconds, state in ((lasts - 1, "running"), (lasts, "aborted")):
+    facts = replace(facts, instances=(replace(one, agent=replace(one.agent, switchover=reported)), *rest))
+    for seconds, state in ((timeout - 1, "running"), (timeout, "aborted")):
         plan = decide(facts, w.now + timedelta(seconds=seconds))
         assert plan.memory.switchover is not None
         assert plan.memory.switchover.state == state
         assert state != "running" or not [a for a in plan.actions if isinstance(a, DeletePod)]
 
 
-def test_what_lasts_is_looked_at_less_often() -> None:
+def test_requeue_interval_grows_while_a_problem_persists() -> None:
     w = world(3)
     w.settle()
     w.unready.add("orders-3")
-    for since, again in ((10, 1.0), (300, 5.0), (86400, w.desired.health_interval)):
+    for since, requeue in ((10, 1.0), (300, 5.0), (86400, w.desired.health_interval)):
         facts = replace(w.facts(), memory=replace(w.memory, not_ready_since=w.now - timedelta(seconds=since)))
         plan = decide(facts, w.now)
         assert plan.actions == ()
-        assert plan.requeue == again
+        assert plan.requeue == requeue
 
 
 def test_a_cluster_without_running_pods_backs_off_within_seconds() -> None:
@@ -329,13 +331,13 @@ def test_a_cluster_without_running_pods_backs_off_within_seconds() -> None:
     w.settle()
     facts = w.facts()
     pending = tuple(replace(i, agent=None, pod=replace(i.pod, running=False, ready=False)) for i in facts.instances)
-    for since, again in ((0, 1.0), (4, 4.0), (60, w.desired.health_interval)):
+    for since, requeue in ((0, 1.0), (4, 4.0), (60, w.desired.health_interval)):
         memory = replace(w.memory, not_ready_since=w.now - timedelta(seconds=since))
         plan = decide(replace(facts, instances=pending, memory=memory), w.now)
-        assert (plan.actions, plan.requeue) == ((), again)
+        assert (plan.actions, plan.requeue) == ((), requeue)
 
 
-def test_a_failed_switchover_pauses() -> None:
+def test_failed_switchover_is_retried_after_a_pause() -> None:
     w = ready(3)
     w.desired = replace(w.desired, primary="orders-2")
     plan = decide(w.facts(), w.now)
@@ -347,9 +349,9 @@ def test_a_failed_switchover_pauses() -> None:
     assert BeginSwitchover("orders-1", "orders-2", "spec.primary") in later
 
 
-def test_a_primary_that_is_wanted_back_while_another_takes_over_gets_the_lead_back() -> None:
+def test_spec_primary_reverted_during_a_switchover_causes_a_switch_back() -> None:
     w = ready(3)
-    for wanted in ("orders-2", "orders-1"):  # the second while the Lease still names it
+    for wanted in ("orders-2", "orders-1"):  # reverted while orders-1 still holds the Lease
         w.desired = replace(w.desired, primary=wanted)
         w.memory = decide(w.facts(), w.now).memory
     w.hand_over("orders-2")

@@ -1,4 +1,4 @@
-"""Whatever happens to a cluster, and wherever the controller dies meanwhile, it ends as it was wished."""
+"""A cluster converges to its spec after any sequence of events and controller crashes."""
 
 from __future__ import annotations
 
@@ -29,10 +29,10 @@ _STEPS = st.lists(
 )
 
 
-def _happen(w: World, what: str, value: object) -> None:
-    match what, value:
+def _apply_event(w: World, event: str, value: object) -> None:
+    match event, value:
         case "reconcile", int(n):
-            _checked(w, n)
+            _checked_reconcile(w, n)
         case "tick", int(n):
             for _ in range(n):
                 w.tick()
@@ -59,19 +59,19 @@ def _happen(w: World, what: str, value: object) -> None:
             w.pending = {n: {"max_connections": ("100", new)} for n in w.pods if w.up(n)}
 
 
-def _checked(w: World, stop_after: int | None) -> None:
-    """A round that may be cut short; no plan may take away more than one working instance."""
+def _checked_reconcile(w: World, stop_after: int | None) -> None:
+    """Reconcile once, possibly interrupted, and check that at most one working instance is disrupted."""
     before = w.facts()
     serving = before.serving
     streaming = before.streaming_voters
     plan = decide(before, w.now)
-    taken = []
+    disruptive = []
     for a in plan.actions:
         deletes = isinstance(a, DeletePod) and a.instance in w.desired.instances and w.pods[a.instance].ready
         if deletes or isinstance(a, BeginSwitchover | RestartPostgres):
-            taken.append(a)
-    assert len(taken) <= 1, taken
-    for a in taken:
+            disruptive.append(a)
+    assert len(disruptive) <= 1, disruptive
+    for a in disruptive:
         if isinstance(a, DeletePod | RestartPostgres) and len(w.desired.instances) > 2 and serving:
             instance = a.instance
             assert before.lease is not None
@@ -84,14 +84,14 @@ def _checked(w: World, stop_after: int | None) -> None:
 
 @settings(max_examples=300, deadline=None, suppress_health_check=[HealthCheck.too_slow])
 @given(st.integers(1, 5), _STEPS)
-def test_whatever_is_interrupted_it_ends_as_wished(count: int, steps: list[tuple[str, object]]) -> None:
+def test_cluster_converges_to_the_spec_after_any_interruptions(count: int, steps: list[tuple[str, object]]) -> None:
     w = world(count)
-    for what, value in steps:
-        _happen(w, what, value)
+    for event, value in steps:
+        _apply_event(w, event, value)
     if w.desired.primary is not None and w.desired.primary not in w.desired.instances:
         w.desired = replace(w.desired, primary=None)  # the schema refuses it
     for _ in range(500):
-        _checked(w, None)
+        _checked_reconcile(w, None)
         w.tick()
         plan = decide(w.facts(), w.now)
         if plan.verdict.standing is Readiness.READY and not plan.actions:

@@ -1,4 +1,4 @@
-"""Whose turn it is in a rolling update, and when it is nobody's."""
+"""The order of instances in a rolling update, and when the update has to wait."""
 
 from __future__ import annotations
 
@@ -17,8 +17,8 @@ from tests.unit.decide.cluster.samples import ready
 from tests.unit.support.cluster_world import World, names, world
 
 
-def taken(w: World) -> list[str]:
-    """What the rollout did, in order."""
+def rollout_steps(w: World) -> list[str]:
+    """Return the rollout's actions in order."""
     short = {DeletePod: "pod", RestartPostgres: "restart", BeginSwitchover: "to"}
     return [
         f"{short[type(a)]} {a.to if isinstance(a, BeginSwitchover) else a.instance}"
@@ -31,35 +31,35 @@ def test_replicas_then_switchover_then_the_former_primary() -> None:
     w = ready(3)
     w.image = "v2"
     w.settle()
-    assert taken(w) == ["pod orders-2", "pod orders-3", "to orders-2", "pod orders-1"]
+    assert rollout_steps(w) == ["pod orders-2", "pod orders-3", "to orders-2", "pod orders-1"]
 
 
-def test_the_least_wanted_first_and_the_most_wanted_takes_over() -> None:
+def test_lowest_priority_is_updated_first_and_highest_becomes_primary() -> None:
     w = ready(3, priorities={"orders-3": 200})
     w.image = "v2"
     w.settle()
-    assert taken(w) == ["pod orders-2", "pod orders-3", "to orders-3", "pod orders-1"]
+    assert rollout_steps(w) == ["pod orders-2", "pod orders-3", "to orders-3", "pod orders-1"]
 
 
-def test_a_single_instance_is_restarted_where_it_is() -> None:
+def test_single_instance_is_restarted_without_a_switchover() -> None:
     w = ready(1)
     w.image = "v2"
     w.settle()
-    assert taken(w) == ["pod orders-1"]
+    assert rollout_steps(w) == ["pod orders-1"]
 
 
-def test_a_replica_that_never_catches_up_gets_what_is_to_help_it() -> None:
+def test_replica_that_never_catches_up_is_eventually_updated() -> None:
     w = ready(2)
     assert w.lease is not None
     w.lease = replace(w.lease, mode="alone", voters=(), k=0)
     w.image = "v2"
     w.pods["orders-2"] = replace(w.pods["orders-2"], created=w.now)
-    assert not [a for a in decide(w.facts(), w.now).actions if isinstance(a, DeletePod)], "it may be about to"
+    assert not [a for a in decide(w.facts(), w.now).actions if isinstance(a, DeletePod)], "it may still catch up"
     (first,) = (a for a in decide(w.facts(), w.now + timedelta(minutes=10)).actions if isinstance(a, DeletePod))
     assert first.instance == "orders-2"
 
 
-def test_an_image_that_another_cluster_tries_is_waited_for() -> None:
+def test_rollout_waits_while_another_cluster_tests_the_image() -> None:
     w = ready(3)
     w.image = "v2"
     plan = decide(replace(w.facts(), tried_by="prod/shop", generation=2), w.now)
@@ -67,24 +67,24 @@ def test_an_image_that_another_cluster_tries_is_waited_for() -> None:
     assert "until prod/shop has shown that Pods start" in plan.verdict.message
 
 
-def test_nobody_goes_while_a_restore_in_place_loads() -> None:
+def test_only_broken_pods_are_replaced_during_an_in_place_restore() -> None:
     w = ready(3)
     w.image = "v2"
     assert decide(replace(w.facts(), closed_for="Restore back"), w.now).actions == ()
     w.pods["orders-2"] = replace(w.pods["orders-2"], running=False, ready=False, waiting="ImagePullBackOff")
-    (cure,) = decide(replace(w.facts(), closed_for="Restore back"), w.now).actions
-    assert isinstance(cure, DeletePod)
-    assert cure.instance == "orders-2", "the Restore may wait for it"
+    (action,) = decide(replace(w.facts(), closed_for="Restore back"), w.now).actions
+    assert isinstance(action, DeletePod)
+    assert action.instance == "orders-2", "the Restore may wait for it"
 
 
-def test_a_primary_that_others_copy_from_stays_however_long_that_takes() -> None:
+def test_unready_primary_is_kept_while_a_replica_clones_from_it() -> None:
     w = ready(3)
     w.image = "v2"
     w.pods["orders-1"] = replace(w.pods["orders-1"], ready=False, ready_changed=w.now)
     later = w.now + timedelta(hours=1)
 
     def facts(state: str) -> ClusterSnapshot:
-        """The primary's door is closed."""
+        """Return a snapshot in which the primary's connection gate is closed."""
         one, two, three = w.facts().instances
         assert one.agent is not None
         assert two.agent is not None
@@ -98,47 +98,49 @@ def test_a_primary_that_others_copy_from_stays_however_long_that_takes() -> None
 
 
 def locked_out(w: World) -> World:
-    """The ServiceAccount was deleted and made anew."""
+    """Invalidate the Pods' tokens, as recreating the ServiceAccount does."""
     w.pods = {name: replace(pod, locked_out=True) for name, pod in w.pods.items()}
     return w
 
 
-def test_pods_without_a_good_token_go_in_turn_and_the_primary_last() -> None:
+def test_pods_with_invalid_tokens_are_replaced_in_turn_with_the_primary_last() -> None:
     w = locked_out(ready(3))
     w.settle()
-    assert taken(w) == ["pod orders-2", "pod orders-3", "pod orders-1"]
+    assert rollout_steps(w) == ["pod orders-2", "pod orders-3", "pod orders-1"]
     assert w.holder != "orders-1"
     crowded = replace(locked_out(ready(3)).facts(), crowded=True)
-    assert any(isinstance(a, DeletePod) for a in decide(crowded, w.now).actions), "no upgrade of the operator's"
+    assert any(isinstance(a, DeletePod) for a in decide(crowded, w.now).actions), (
+        "the limit on operator upgrades does not apply"
+    )
 
 
 @pytest.mark.parametrize(("count", "number"), [(2, 1), (3, 2)])
 def test_a_primary_that_cannot_renew_its_lease_keeps_the_voters_that_it_needs(count: int, number: int) -> None:
     w = locked_out(ready(count, number=number))
     assert "within an hour" in w.settle(20).verdict.message
-    assert taken(w) == []
+    assert rollout_steps(w) == []
 
 
-def test_who_leads_alone_waits_for_another_token() -> None:
+def test_single_instance_waits_for_a_new_token() -> None:
     w = locked_out(ready(1))
     assert w.settle().verdict.standing is Readiness.READY
-    assert taken(w) == []
+    assert rollout_steps(w) == []
 
 
-def test_a_primary_that_was_fenced_for_want_of_a_token_is_replaced_at_once() -> None:
+def test_primary_fenced_by_an_invalid_token_is_replaced_immediately() -> None:
     w = locked_out(ready(3))
     w.unready.add("orders-1")
     w.pods["orders-1"] = replace(w.pods["orders-1"], ready=False, ready_changed=w.now)
-    (cure,) = rollout.replace_broken_pods(w.facts(), w.now)
-    assert isinstance(cure, DeletePod)
-    assert cure.instance == "orders-1"
+    (action,) = rollout.replace_broken_pods(w.facts(), w.now)
+    assert isinstance(action, DeletePod)
+    assert action.instance == "orders-1"
 
 
 @pytest.mark.parametrize(
     ("began", "passed", "expected"),
     [("2026-01-01T00:00:00Z", 10, True), ("2026-01-01T00:00:00Z", 60, False), ("2026-01-02T00:00:00Z", 10, False)],
 )
-def test_a_token_is_of_the_account_that_was_there_when_the_pod_began(began: str, passed: int, expected: bool) -> None:
+def test_pod_older_than_its_service_account_is_locked_out_for_an_hour(began: str, passed: int, expected: bool) -> None:
     made = datetime(2026, 1, 2, tzinfo=UTC)
     account = {"metadata": {"creationTimestamp": "2026-01-02T00:00:00Z"}}
     pod = {"metadata": {"creationTimestamp": began}}
@@ -149,56 +151,56 @@ def test_a_token_is_of_the_account_that_was_there_when_the_pod_began(began: str,
     assert not cluster_facts.locked_out(pod, None, None, made)
 
 
-def test_two_instances_accept_the_pause() -> None:
+def test_two_instances_are_updated_despite_the_write_pause() -> None:
     w = ready(2)
     w.image = "v2"
     w.settle()
-    assert taken(w) == ["pod orders-2", "to orders-2", "pod orders-1"]
+    assert rollout_steps(w) == ["pod orders-2", "to orders-2", "pod orders-1"]
 
 
-def test_where_every_replica_is_needed_the_pause_is_accepted_too() -> None:
+def test_rollout_proceeds_when_commits_need_every_replica() -> None:
     w = ready(3, number=2)
     w.image = "v2"
     assert w.settle().verdict.standing is Readiness.READY
-    assert taken(w) == ["pod orders-2", "pod orders-3", "to orders-2", "pod orders-1"]
+    assert rollout_steps(w) == ["pod orders-2", "pod orders-3", "to orders-2", "pod orders-1"]
 
 
-def test_a_delayed_replica_holds_up_nobody() -> None:
+def test_delayed_replica_does_not_block_the_rollout() -> None:
     w = ready(3, nonvoting=("orders-3",))
     w.image = "v2"
     assert w.settle().verdict.standing is Readiness.READY
-    assert taken(w) == ["pod orders-2", "pod orders-3", "to orders-2", "pod orders-1"]
+    assert rollout_steps(w) == ["pod orders-2", "pod orders-3", "to orders-2", "pod orders-1"]
 
 
-def test_beside_a_delayed_replica_alone_the_primary_is_restarted_where_it_is() -> None:
+def test_primary_with_only_a_delayed_replica_restarts_without_a_switchover() -> None:
     w = ready(2, nonvoting=("orders-2",))
     w.image = "v2"
     assert w.settle().verdict.standing is Readiness.READY
-    assert taken(w)[:2] == ["pod orders-2", "pod orders-1"]
+    assert rollout_steps(w)[:2] == ["pod orders-2", "pod orders-1"]
 
 
 def test_raised_values_go_to_the_replicas_first() -> None:
     w = ready(3)
     w.pending = {n: {"max_connections": ("100", "200")} for n in names(3)}
     w.settle()
-    assert taken(w) == ["restart orders-2", "restart orders-3", "to orders-2"]
+    assert rollout_steps(w) == ["restart orders-2", "restart orders-3", "to orders-2"]
 
 
 def test_lowered_values_go_to_the_primary_first() -> None:
     w = ready(3)
     w.pending = {n: {"max_connections": ("200", "100")} for n in names(3)}
     w.settle()
-    assert taken(w) == ["restart orders-1", "restart orders-2", "restart orders-3"]
+    assert rollout_steps(w) == ["restart orders-1", "restart orders-2", "restart orders-3"]
 
 
-def test_a_lowered_value_that_standbys_do_not_compare_is_no_reason_to_begin_with_the_primary() -> None:
+def test_lowered_value_that_standbys_do_not_check_goes_to_replicas_first() -> None:
     w = ready(3)
     w.pending = {n: {"shared_buffers": ("200", "100")} for n in names(3)}
     w.settle()
-    assert taken(w) == ["restart orders-2", "restart orders-3", "to orders-2"]
+    assert rollout_steps(w) == ["restart orders-2", "restart orders-3", "to orders-2"]
 
 
-def test_nobody_goes_while_one_that_was_updated_is_not_ready() -> None:
+def test_rollout_pauses_while_an_updated_instance_is_not_ready() -> None:
     w = ready(3)
     w.image = "v2"
     w.reconcile()
@@ -206,14 +208,14 @@ def test_nobody_goes_while_one_that_was_updated_is_not_ready() -> None:
     for _ in range(20):
         w.reconcile()
         w.tick()
-    assert taken(w) == ["pod orders-2"]
+    assert rollout_steps(w) == ["pod orders-2"]
     w.unready.clear()
     w.settle()
-    assert taken(w) == ["pod orders-2", "pod orders-3", "to orders-2", "pod orders-1"]
+    assert rollout_steps(w) == ["pod orders-2", "pod orders-3", "to orders-2", "pod orders-1"]
 
 
-def test_one_that_gets_no_wal_does_not_hold_up_the_others() -> None:
-    """Its Pod is not ready for as long as the network is broken; the new spec may even be the cure."""
+def test_replica_without_wal_does_not_block_the_rollout() -> None:
+    """Its Pod stays unready while the network is broken, and the new spec may even be the fix."""
     w = ready(5)
     w.image = "v2"
     facts = w.facts()
@@ -234,7 +236,7 @@ def test_one_that_gets_no_wal_does_not_hold_up_the_others() -> None:
     assert rollout.step(replace(facts, instances=(*instances[:-1], waits)), w.now)[0] == ()
 
 
-def test_nobody_goes_while_too_few_others_stream() -> None:
+def test_rollout_pauses_while_too_few_other_replicas_stream() -> None:
     w = ready(3)
     w.image = "v2"
     facts = w.facts()
@@ -248,31 +250,31 @@ def test_nobody_goes_while_too_few_others_stream() -> None:
     assert "waiting until enough other replicas stream" in verdict.message
 
 
-def test_an_image_that_cannot_start_is_cured_by_the_next_one() -> None:
+def test_rollout_recovers_from_a_bad_image_with_the_next_one() -> None:
     w = ready(3)
     w.stuck.add("bad")
     w.image = "bad"
     for _ in range(10):
         w.reconcile()
         w.tick()
-    assert taken(w) == ["pod orders-2"], "one instance is lost to a bad image, not all"
+    assert rollout_steps(w) == ["pod orders-2"], "one instance is lost to a bad image, not all"
     w.image = "good"
     assert w.settle().verdict.standing is Readiness.READY
     assert {p.hash for p in w.pods.values()} == {"good"}
 
 
-def test_pods_that_find_no_node_cost_one_replica() -> None:
-    """As with a nodeSelector that no node has."""
+def test_unschedulable_spec_takes_down_only_one_replica() -> None:
+    """An example is a nodeSelector that matches no node."""
     w = ready(5)
     w.stuck.add("nowhere")
     w.image = "nowhere"
     for _ in range(10):
         w.reconcile()
         w.tick()
-    assert taken(w) == ["pod orders-2"]
+    assert rollout_steps(w) == ["pod orders-2"]
 
 
-def test_a_node_that_is_gone_for_good_does_not_hold_up_the_others_for_ever() -> None:
+def test_lost_node_blocks_the_rollout_only_until_a_timeout() -> None:
     w = ready(5)
     w.image = "v2"
     w.pods["orders-5"] = Pod("next", "v2", created=w.now)
@@ -284,7 +286,7 @@ def test_a_node_that_is_gone_for_good_does_not_hold_up_the_others_for_ever() -> 
     assert rollout.step(w.facts(), w.now)[0] == [RestartPostgres("orders-2", in_place=False)], "it keeps its node"
 
 
-def test_a_container_that_restarts_is_not_given_to_an_image_that_cannot_start() -> None:
+def test_restarting_container_is_not_moved_to_a_bad_image() -> None:
     w = ready(3)
     w.stuck.add("bad")
     w.image = "bad"
@@ -293,26 +295,26 @@ def test_a_container_that_restarts_is_not_given_to_an_image_that_cannot_start() 
         w.tick()
     w.pods["orders-1"] = replace(w.pods["orders-1"], running=False, ready=False, ready_changed=w.now)  # out of memory
     assert rollout.replace_broken_pods(w.facts(), w.now) == []
-    later = w.now + rollout.GIVEN_UP_AFTER  # it does not start again: then the new spec may help all the same
+    later = w.now + rollout.GIVEN_UP_AFTER  # if it stays down, the new spec may still help
     assert [a.instance for a in rollout.replace_broken_pods(w.facts(), later) if isinstance(a, DeletePod)] == [
         "orders-1"
     ]
 
 
-def test_a_volume_that_became_read_only_is_mounted_anew() -> None:
+def test_read_only_volume_is_remounted_by_replacing_the_pod() -> None:
     w = ready(3)
     w.pods["orders-1"] = replace(w.pods["orders-1"], ready=False, ready_changed=w.now)
     one, *others = w.facts().instances
     assert one.agent is not None
     one = replace(one, agent=replace(one.agent, ready=False, read_only=True))
     facts = replace(w.facts(), instances=(one, *others))
-    assert rollout.replace_broken_pods(facts, w.now) == [], "it may come up yet"
-    (cure,) = decide(facts, w.now + rollout.REMOUNTED_AFTER).actions
-    assert isinstance(cure, DeletePod)
-    assert (cure.instance, "read-only" in cure.why) == ("orders-1", True)
+    assert rollout.replace_broken_pods(facts, w.now) == [], "it may still start"
+    (action,) = decide(facts, w.now + rollout.REMOUNTED_AFTER).actions
+    assert isinstance(action, DeletePod)
+    assert (action.instance, "read-only" in action.why) == ("orders-1", True)
 
 
-def test_one_that_runs_without_ever_being_ready_is_replaced_after_a_while() -> None:
+def test_pod_that_never_becomes_ready_is_eventually_replaced() -> None:
     w = ready(1)
     w.unready.add("orders-1")
     w.tick()
@@ -344,29 +346,29 @@ def test_the_restart_annotation_restarts_each_once() -> None:
     w = ready(3)
     w.desired = replace(w.desired, restart="now")
     w.settle()
-    assert taken(w) == ["pod orders-2", "pod orders-3", "to orders-2", "pod orders-1"]
+    assert rollout_steps(w) == ["pod orders-2", "pod orders-3", "to orders-2", "pod orders-1"]
     w.log.clear()
-    w.desired = replace(w.desired, restart=None)  # taking it back restarts nobody
+    w.desired = replace(w.desired, restart=None)  # removing the annotation restarts nothing
     w.settle()
-    assert taken(w) == []
+    assert rollout_steps(w) == []
 
 
-def test_one_that_does_not_come_up_with_new_parameters_is_the_only_one() -> None:
-    """Its Pod counts as ready for three seconds more, and enough others stream."""
+def test_bad_parameter_stops_the_rollout_after_one_instance() -> None:
+    """The failed instance's Pod stays ready for three more seconds, and enough other replicas stream."""
     w = ready(5)
     w.pending = {n: {"huge_pages": ("off", "on")} for n in names(5)}
     w.reconcile()
-    assert taken(w) == ["restart orders-2"]
+    assert rollout_steps(w) == ["restart orders-2"]
     w.unready.add("orders-2")
     for _ in range(5):
         w.reconcile()
         w.tick()
-    assert taken(w) == ["restart orders-2"]
+    assert rollout_steps(w) == ["restart orders-2"]
 
 
 @pytest.mark.parametrize("count", [1, 3])
-def test_a_corrected_spec_brings_the_first_primary(count: int) -> None:
-    """A mistyped image, a class of nodes that does not exist: nobody led yet, and there is nothing to take away."""
+def test_corrected_spec_lets_a_new_cluster_start(count: int) -> None:
+    """After a mistyped image or node class there has been no primary yet, so replacing the Pods is safe."""
     w = world(count)
     w.image = "mistyped"
     w.stuck = {"mistyped"}
@@ -377,7 +379,7 @@ def test_a_corrected_spec_brings_the_first_primary(count: int) -> None:
     assert w.settle().verdict.standing is Readiness.READY
 
 
-def test_while_others_try_a_new_image_a_container_that_restarts_keeps_its_own() -> None:
+def test_restarting_container_keeps_its_image_while_another_cluster_tests_the_new_one() -> None:
     w = ready(3)
     w.image = "never-pushed"
     w.pods = {name: replace(pod, running=False, ready=False, ready_changed=w.now) for name, pod in w.pods.items()}
@@ -391,13 +393,13 @@ def test_while_others_try_a_new_image_a_container_that_restarts_keeps_its_own() 
         pytest.param(137, "Error", "2m40s", True, id="killed from outside"),
         pytest.param(137, "Error", "20s", False, id="the kubelet starts it sooner"),
         pytest.param(137, "OOMKilled", "5m0s", False, id="it would need as much memory again"),
-        pytest.param(1, "Error", "5m0s", False, id="it ended by itself, and its log is wanted"),
+        pytest.param(1, "Error", "5m0s", False, id="it exited by itself, and its log is needed"),
     ],
 )
 def test_a_killed_instance_does_not_wait_for_the_kubelet(
     code: int, reason: str, back_off: str, *, replaced: bool
 ) -> None:
-    """Its back-off takes five minutes in the end, in which the cluster has a replica less."""
+    """The kubelet's back-off grows to five minutes, during which the cluster is one replica short."""
     w = ready(3)
     w.now += timedelta(minutes=10)
     waiting = {"reason": "CrashLoopBackOff", "message": f"back-off {back_off} restarting failed container=postgres"}
@@ -418,7 +420,7 @@ def test_a_killed_instance_does_not_wait_for_the_kubelet(
     )  # fmt: skip
     w.pods["orders-2"] = found
     w.unready = {"orders-2"}
-    taken = [a.instance for a in rollout.replace_broken_pods(w.facts(), w.now) if isinstance(a, DeletePod)]
-    assert taken == (["orders-2"] if replaced else [])
-    w.pods["orders-1"] = replace(found, uid="1")  # nobody leads now, and a new Pod may find no node
+    deleted = [a.instance for a in rollout.replace_broken_pods(w.facts(), w.now) if isinstance(a, DeletePod)]
+    assert deleted == (["orders-2"] if replaced else [])
+    w.pods["orders-1"] = replace(found, uid="1")  # there is no primary, and a new Pod may be unschedulable
     assert rollout.replace_broken_pods(w.facts(), w.now) == []

@@ -1,4 +1,4 @@
-"""Scale-down: who leaves hands over first, and no volume goes that somebody may still need."""
+"""Scale-down: a leaving primary switches over first, and no volume is deleted while it may still be needed."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from tests.unit.support.cluster_world import SIZE, START, World, names, ready, w
 
 
 def _leaves_with_replaced_data() -> World:
-    """orders-3 is to go, and its volume has what a Restore in place replaced."""
+    """Return a cluster that is removing orders-3, whose volume holds data replaced by an in-place Restore."""
     w = ready(3)
     assert w.lease is not None
     w.lease = replace(w.lease, replaced=("6",))
@@ -22,7 +22,7 @@ def _leaves_with_replaced_data() -> World:
     return w
 
 
-def test_scale_down_waits_for_replaced_data_that_nobody_said_is_superfluous() -> None:
+def test_scale_down_waits_until_replaced_data_is_released() -> None:
     w = _leaves_with_replaced_data()
     for _ in range(20):
         plan = w.reconcile()
@@ -32,14 +32,16 @@ def test_scale_down_waits_for_replaced_data_that_nobody_said_is_superfluous() ->
     assert not w.lease.names_instance("orders-3")
     assert (plan.verdict.reason, "forget-replaced" in plan.verdict.message) == ("Scaling", True)
     silent = replace(w.facts(), instances=tuple(replace(i, agent=None) for i in w.facts().instances))
-    assert not any(isinstance(a, DeletePod | DeleteClaim) for a in decide(silent, w.now).actions), "it may have some"
-    w.kept = set()  # somebody said so, and its agent removed it
+    assert not any(isinstance(a, DeletePod | DeleteClaim) for a in decide(silent, w.now).actions), (
+        "it may hold replaced data"
+    )
+    w.kept = set()  # the user released the data, and the agent removed it
     assert w.settle().verdict.standing is Readiness.READY
     assert "orders-3" not in w.claims
 
 
-def test_replaced_data_outlives_a_pod_that_goes_while_it_waits() -> None:
-    """A drain takes the Pod, and with it the only one who knows what is on the volume."""
+def test_replaced_data_survives_pod_deletion_during_scale_down() -> None:
+    """A drain deletes the Pod, and only its agent knows what is on the volume."""
     w = _leaves_with_replaced_data()
     for _ in range(20):
         w.reconcile()
@@ -49,13 +51,13 @@ def test_replaced_data_outlives_a_pod_that_goes_while_it_waits() -> None:
         w.reconcile()
         w.tick()
     assert "orders-3" in w.claims
-    assert "orders-3" in w.pods, "nobody can say whether it keeps anything"
+    assert "orders-3" in w.pods, "only a running agent can report replaced data"
     w.kept = set()
     assert w.settle().verdict.standing is Readiness.READY
     assert "orders-3" not in w.claims
 
 
-def test_scale_down_marks_first_and_deletes_only_what_the_lease_forgot() -> None:
+def test_scale_down_marks_instances_as_leaving_before_deleting_them() -> None:
     w = ready(5)
     w.desired = replace(w.desired, instances=names(3), number=1)
     first = w.reconcile().actions
@@ -68,7 +70,7 @@ def test_scale_down_marks_first_and_deletes_only_what_the_lease_forgot() -> None
     assert w.lease.leaving == ()
 
 
-def test_scale_down_hands_over_before_the_primary_leaves() -> None:
+def test_scale_down_switches_over_before_removing_the_primary() -> None:
     w = ready(3)
     w.hand_over("orders-3")
     w.settle()
@@ -84,7 +86,7 @@ def test_scale_down_hands_over_before_the_primary_leaves() -> None:
     assert begun < deleted
 
 
-def test_scale_down_keeps_a_primary_that_nobody_can_follow() -> None:
+def test_scale_down_keeps_a_primary_without_a_switchover_target() -> None:
     w = ready(2)
     w.hand_over("orders-2")
     w.settle()
@@ -98,8 +100,8 @@ def test_scale_down_keeps_a_primary_that_nobody_can_follow() -> None:
     assert w.pods["orders-2"].running
 
 
-def test_scale_down_keeps_the_last_copy_when_the_one_that_led_alone_is_lost() -> None:
-    """Its Lease names nobody else; the other volume is what a forced takeover would go on with."""
+def test_scale_down_keeps_the_last_copy_when_primary_in_mode_alone_is_lost() -> None:
+    """The Lease names no other instance, but a forced takeover would need the other volume."""
     w = ready(2)
     assert w.lease is not None
     w.lease = replace(w.lease, mode="alone", voters=(), k=0)
@@ -111,8 +113,8 @@ def test_scale_down_keeps_the_last_copy_when_the_one_that_led_alone_is_lost() ->
     assert "orders-2" in w.claims
 
 
-def test_scale_down_keeps_what_follows_while_the_primary_goes_on_alone() -> None:
-    """With `durability: preferred`: the replica that stays is away, and the one that leaves was so for 2 s."""
+def test_scale_down_keeps_the_only_streaming_replica_in_mode_alone() -> None:
+    """With `durability: preferred`: the remaining replica is unavailable, and the leaving one was for 2 s."""
     w = ready(3, required=False)
     assert w.lease is not None
     w.unready.add("orders-2")
@@ -127,13 +129,13 @@ def test_scale_down_keeps_what_follows_while_the_primary_goes_on_alone() -> None
     assert "orders-3" in w.claims
     assert (plan.verdict.standing, plan.verdict.reason) == (Readiness.WORKING, "Scaling")
     assert "orders-3 stays" in plan.verdict.message
-    assert "orders-2: starting" in plan.verdict.message, "what it waits for"
+    assert "orders-2: starting" in plan.verdict.message, "the message names the blocker"
     w.unready.clear()
     assert w.settle().verdict.standing is Readiness.READY
     assert sorted(w.claims) == list(names(2))
 
 
-def test_scale_down_to_one_waits_for_nobody() -> None:
+def test_scale_down_to_one_does_not_wait_for_unready_replicas() -> None:
     w = ready(3, required=False)
     assert w.lease is not None
     w.unready |= {"orders-2", "orders-3"}
@@ -143,7 +145,7 @@ def test_scale_down_to_one_waits_for_nobody() -> None:
     assert sorted(w.claims) == ["orders-1"]
 
 
-def test_wanted_again_is_not_leaving_any_more() -> None:
+def test_scaling_back_up_clears_the_leaving_mark() -> None:
     w = ready(3)
     w.desired = replace(w.desired, instances=names(2))
     w.reconcile()
@@ -152,8 +154,8 @@ def test_wanted_again_is_not_leaving_any_more() -> None:
     assert w.settle().verdict.standing is Readiness.READY
 
 
-def test_an_instance_that_is_left_over_runs_until_it_handed_over() -> None:
-    """Kept data of three instances, adopted by a resource that wants one."""
+def test_surplus_primary_runs_until_the_switchover() -> None:
+    """A resource that specifies one instance adopts the retained volumes of three."""
     w = ready(3)
     w.hand_over("orders-3")
     w.settle()

@@ -1,4 +1,4 @@
-"""Volumes whose claims somebody deleted: they go with the Pod, so none ends that is needed for its data."""
+"""A terminating PVC disappears with its Pod, so the controller keeps every Pod whose data is still needed."""
 
 from __future__ import annotations
 
@@ -16,17 +16,17 @@ from matriarch.decide.verdict import Readiness
 from tests.unit.support.cluster_world import World, names, world
 
 
-def ready(count: int, *doomed: str, **wish: object) -> World:
-    """A cluster that is well, and then the claims of `doomed` are deleted."""
-    w = world(count, **wish)
+def ready(count: int, *terminating: str, **desired: object) -> World:
+    """Return a ready cluster in which the PVCs of the given instances are terminating."""
+    w = world(count, **desired)
     assert w.settle().verdict.standing is Readiness.READY
     w.log.clear()
-    for name in doomed:
+    for name in terminating:
         w.claims[name] = replace(w.claims[name], terminating=True)
     return w
 
 
-def ended(actions: list[Action] | tuple[Action, ...]) -> list[str]:
+def deleted_pods(actions: list[Action] | tuple[Action, ...]) -> list[str]:
     return [a.instance for a in actions if isinstance(a, DeletePod)]
 
 
@@ -34,21 +34,21 @@ def scale(w: World, count: int) -> None:
     w.desired = replace(w.desired, instances=names(count), number=int(count > 1))
 
 
-def test_a_single_instance_says_so_although_all_is_well() -> None:
+def test_healthy_single_instance_reports_its_terminating_pvc() -> None:
     w = ready(1, "orders-1")
     plan = w.reconcile()
     assert plan.actions == ()
     assert (plan.verdict.standing, plan.verdict.reason) == (Readiness.STALLED, "VolumeBeingDeleted")
     assert "raise spec.instances to 2 (one more with durability: required)" in plan.verdict.message
-    stands = {c.type: c.status for c in cluster_conditions(w.facts(), plan.verdict, w.now)}
-    assert (stands["Ready"], stands["Available"]) == ("False", "True")
+    statuses = {c.type: c.status for c in cluster_conditions(w.facts(), plan.verdict, w.now)}
+    assert (statuses["Ready"], statuses["Available"]) == ("False", "True")
 
 
 @pytest.mark.parametrize("delayed", [(), ("orders-2",)], ids=["single", "beside a delayed replica"])
-@pytest.mark.parametrize("why", ["image", "restart", "not ready", "finished", "Restore"])
-def test_the_only_copy_is_never_deleted(why: str, delayed: tuple[str, ...]) -> None:
+@pytest.mark.parametrize("trigger", ["image", "restart", "not ready", "finished", "Restore"])
+def test_the_only_copy_is_never_deleted(trigger: str, delayed: tuple[str, ...]) -> None:
     w = ready(1 + len(delayed), "orders-1", nonvoting=delayed)
-    match why:
+    match trigger:
         case "image":
             w.image = "v2"
         case "restart":
@@ -66,14 +66,14 @@ def test_the_only_copy_is_never_deleted(why: str, delayed: tuple[str, ...]) -> N
     for _ in range(10):
         plan = w.reconcile()
         w.tick()
-    assert "orders-1" not in ended(w.log)
+    assert "orders-1" not in deleted_pods(w.log)
     assert (plan.verdict.standing, plan.verdict.reason) == (Readiness.STALLED, "VolumeBeingDeleted")
 
 
-def test_a_claim_whose_finalizer_was_taken_away_leaves_its_volume_to_the_pod() -> None:
+def test_pod_is_kept_after_its_pvc_finalizer_was_removed() -> None:
     w = ready(2)
     assert w.lease is not None
-    w.lease = replace(w.lease, mode="alone", voters=())  # it led alone for a while, and only what it has counts
+    w.lease = replace(w.lease, mode="alone", voters=())  # in mode alone, only the primary has all commits
     old = w.claims.pop("orders-1")
     one, two = w.facts().instances
     assert must_keep_pod(w.facts(), one)
@@ -85,21 +85,21 @@ def test_a_claim_whose_finalizer_was_taken_away_leaves_its_volume_to_the_pod() -
 
 
 @pytest.mark.parametrize("count", [1, 2, 3])
-def test_one_instance_more_is_the_way_out_and_the_number_may_go_back(count: int) -> None:
+def test_temporary_scale_up_replaces_all_terminating_pvcs(count: int) -> None:
     w = ready(count, *names(count))
     w.image = "v2"
     assert w.settle(rounds=10).verdict.reason == "VolumeBeingDeleted"
-    assert ended(w.log) == []
+    assert deleted_pods(w.log) == []
     scale(w, max(3, count + 1))
     assert w.settle().verdict.standing is Readiness.READY
     assert not any(c.terminating for c in w.claims.values())
-    assert sorted(ended(w.log)) == list(names(count)), "each once"
+    assert sorted(deleted_pods(w.log)) == list(names(count)), "each Pod is deleted once"
     scale(w, count)
     assert w.settle().verdict.standing is Readiness.READY
     assert set(w.claims) == set(names(count))
 
 
-def test_a_number_that_goes_back_too_early_takes_no_copy_away() -> None:
+def test_early_scale_down_removes_no_copy() -> None:
     w = ready(1, "orders-1")
     scale(w, 2)
     for _ in range(2):
@@ -109,41 +109,41 @@ def test_a_number_that_goes_back_too_early_takes_no_copy_away() -> None:
     scale(w, 1)
     w.settle(rounds=30)
     assert "orders-2" in w.claims
-    assert "orders-1" not in ended(w.log)
+    assert "orders-1" not in deleted_pods(w.log)
     scale(w, 3)
     assert w.settle().verdict.standing is Readiness.READY
 
 
-def test_a_primary_on_the_last_volume_that_stays_does_not_leave() -> None:
+def test_primary_on_the_last_intact_pvc_is_not_scaled_away() -> None:
     w = ready(2)
     w.hand_over("orders-2")
     w.claims["orders-1"] = replace(w.claims["orders-1"], terminating=True)
     scale(w, 1)
     assert w.settle(rounds=30).verdict.reason == "VolumeBeingDeleted"
     assert w.holder == "orders-2"
-    assert ended(w.log) == []
+    assert deleted_pods(w.log) == []
 
 
-def test_a_replica_is_built_anew_by_itself() -> None:
+def test_replica_with_a_terminating_pvc_is_rebuilt_automatically() -> None:
     w = ready(3, "orders-2")
     before = w.claims["orders-2"].uid
     assert "whose PVCs were deleted: orders-2" in decide(w.facts(), w.now).verdict.message
     assert w.settle().verdict.standing is Readiness.READY
-    assert ended(w.log) == ["orders-2"]
+    assert deleted_pods(w.log) == ["orders-2"]
     assert w.claims["orders-2"].uid != before
 
 
-def test_a_replica_keeps_what_a_restore_replaced_until_somebody_says_that_nobody_needs_it() -> None:
+def test_replica_keeps_replaced_data_until_it_is_released() -> None:
     w = ready(3, "orders-2")
     w.kept.add("orders-2")
     w.settle(rounds=20)
-    assert ended(w.log) == []
+    assert deleted_pods(w.log) == []
     w.kept.clear()
     assert w.settle().verdict.standing is Readiness.READY
-    assert ended(w.log) == ["orders-2"]
+    assert deleted_pods(w.log) == ["orders-2"]
 
 
-def test_an_agent_that_is_silent_may_have_such_data_too() -> None:
+def test_unresponsive_agent_is_assumed_to_hold_replaced_data() -> None:
     w = ready(3, "orders-2")
     w.kept.add("orders-2")
     assert w.lease is not None
@@ -152,37 +152,37 @@ def test_an_agent_that_is_silent_may_have_such_data_too() -> None:
     w.pods["orders-2"] = replace(w.pods["orders-2"], running=False, ready=False)
     w.now += timedelta(hours=1)
     for _ in range(5):
-        assert "orders-2" not in ended(decide(w.facts(), w.now).actions)
+        assert "orders-2" not in deleted_pods(decide(w.facts(), w.now).actions)
         w.now += timedelta(minutes=10)
 
 
-def test_what_one_volume_alone_has_does_not_hold_up_the_others() -> None:
+def test_replaced_data_on_one_volume_does_not_block_the_rollout_of_others() -> None:
     w = ready(3, "orders-2")
     w.kept.add("orders-2")
     w.image = "v2"
     plan = w.settle(rounds=60)
-    assert sorted(ended(w.log)) == ["orders-1", "orders-3"]
+    assert sorted(deleted_pods(w.log)) == ["orders-1", "orders-3"]
     assert "matriarch.dev/forget-replaced" in plan.verdict.message
 
 
-def test_writes_that_wait_for_replicas_do_not_wait_for_a_copy() -> None:
+def test_replica_required_for_commits_is_not_rebuilt_before_a_scale_up() -> None:
     w = ready(2, "orders-2", required=True)
     plan = w.settle(rounds=20)
-    assert ended(w.log) == []
+    assert deleted_pods(w.log) == []
     assert "Raise spec.instances" in plan.verdict.message
     scale(w, 3)
     assert w.settle().verdict.standing is Readiness.READY
-    assert ended(w.log) == ["orders-2"]
+    assert deleted_pods(w.log) == ["orders-2"]
 
 
-def test_nor_does_it_hold_up_an_update_of_the_others() -> None:
+def test_replica_required_for_commits_does_not_block_the_rollout_of_others() -> None:
     w = ready(3, "orders-2", number=2, required=True)
     w.image = "v2"
     assert "Raise spec.instances" in w.settle(rounds=60).verdict.message
-    assert sorted(ended(w.log)) == ["orders-1", "orders-3"]
+    assert sorted(deleted_pods(w.log)) == ["orders-1", "orders-3"]
 
 
-def test_the_lead_goes_to_a_volume_that_stays() -> None:
+def test_switchover_target_has_an_intact_pvc() -> None:
     w = ready(3)
     w.hand_over("orders-3")
     w.settle()
@@ -194,8 +194,8 @@ def test_the_lead_goes_to_a_volume_that_stays() -> None:
 
 
 @pytest.mark.parametrize("outdated", [True, False])
-def test_a_primary_that_went_alone_before_it_leaves_takes_voters_again(outdated: bool) -> None:
-    """As agents did until now, when one instance was wanted."""
+def test_leaving_primary_in_mode_alone_gets_time_to_regain_voters(outdated: bool) -> None:
+    """Older agents switched to mode alone as soon as the spec asked for one instance."""
     w = ready(2)
     w.hand_over("orders-2")
     w.settle()
@@ -205,31 +205,33 @@ def test_a_primary_that_went_alone_before_it_leaves_takes_voters_again(outdated:
     w.image = "v2" if outdated else w.image
     assert w.pods["orders-1"].ready
     w.pods["orders-1"] = replace(w.pods["orders-1"], ready_changed=w.now)
-    assert ended(decide(w.facts(), w.now + timedelta(minutes=1)).actions) == []
-    assert ended(decide(w.facts(), w.now + timedelta(minutes=3)).actions) == (["orders-2"] if outdated else [])
+    assert deleted_pods(decide(w.facts(), w.now + timedelta(minutes=1)).actions) == []
+    assert deleted_pods(decide(w.facts(), w.now + timedelta(minutes=3)).actions) == (["orders-2"] if outdated else [])
     w.pods["orders-1"] = replace(w.pods["orders-1"], ready_changed=None)
-    assert ended(decide(w.facts(), w.now + timedelta(minutes=3)).actions) == [], "it may have served for a second"
+    assert deleted_pods(decide(w.facts(), w.now + timedelta(minutes=3)).actions) == [], (
+        "it may have served for a second"
+    )
 
 
-def test_a_primary_hands_over_first() -> None:
+def test_primary_switches_over_before_its_pod_is_deleted() -> None:
     w = ready(3, "orders-1")
     assert w.settle().verdict.standing is Readiness.READY
     assert [type(a) for a in w.log if isinstance(a, BeginSwitchover | DeletePod)] == [BeginSwitchover, DeletePod]
-    assert ended(w.log) == ["orders-1"]
+    assert deleted_pods(w.log) == ["orders-1"]
 
 
-def test_a_primary_that_leads_alone_waits_for_a_replica_that_has_caught_up() -> None:
+def test_primary_in_mode_alone_waits_for_a_replica_to_catch_up() -> None:
     w = ready(2, "orders-1", required=False)
     assert w.lease is not None
     w.lease = set_voters(w.lease, "alone", (), 0)
     w.image = "v2"
     plan = decide(w.facts(), w.now)
-    assert ended(plan.actions) == []
+    assert deleted_pods(plan.actions) == []
     assert plan.verdict.standing is Readiness.WORKING
     assert w.settle().verdict.standing is Readiness.READY
 
 
-def test_what_leaves_may_have_lost_its_claim() -> None:
+def test_scale_down_removes_an_instance_with_a_terminating_pvc() -> None:
     w = ready(3, "orders-3")
     scale(w, 2)
     assert w.settle().verdict.standing is Readiness.READY

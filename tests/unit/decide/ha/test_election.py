@@ -1,4 +1,4 @@
-"""Who may promise, who may stand, who wins, when the door may open."""
+"""Election rules: when a voter promises, when a candidate runs, which one wins, and when the connection gate opens."""
 
 from __future__ import annotations
 
@@ -38,66 +38,87 @@ NOW = 1000 * SECOND
 FRESH = LeaderLiveness(now=NOW, started=0, granted_until=NOW + T_FENCE - SECOND // 5)
 SILENT = LeaderLiveness(now=NOW, started=0, granted_until=NOW - 1)
 OLD = LeaderLiveness(now=NOW, started=0, granted_until=NOW - SECOND)
-HALF = LeaderLiveness(now=NOW, started=0, granted_until=NOW + T_FENCE - SUSPECT)  # suspect, but its lease still counts
+HALF = LeaderLiveness(now=NOW, started=0, granted_until=NOW + T_FENCE - SUSPECT)  # suspected, lease still valid
 
 
-def voter(sight: LeaderLiveness = SILENT, **facts: object) -> Voter:
-    return replace(Voter(me=B, lease=LEASED, promised=5, liveness=sight), **facts)  # type: ignore[arg-type]
+def voter(liveness: LeaderLiveness = SILENT, **facts: object) -> Voter:
+    return replace(Voter(me=B, lease=LEASED, promised=5, liveness=liveness), **facts)  # type: ignore[arg-type]
 
 
 @pytest.mark.parametrize(
-    ("who", "epoch", "yes"),
+    ("member", "epoch", "yes"),
     [
         pytest.param(voter(), 6, True, id="silent for longer than its lease"),
-        pytest.param(voter(FRESH), 6, False, id="heard just now"),
-        pytest.param(voter(HALF), 6, False, id="suspected, but the lease runs"),
-        pytest.param(voter(replace(FRESH, fenced=5)), 6, True, id="it said fenced at this epoch"),
-        pytest.param(voter(replace(FRESH, fenced=4)), 6, False, id="it said fenced at an older epoch"),
+        pytest.param(voter(FRESH), 6, False, id="recent heartbeat"),
+        pytest.param(voter(HALF), 6, False, id="suspected, but the lease is valid"),
+        pytest.param(voter(replace(FRESH, fenced=5)), 6, True, id="reported fenced at this epoch"),
+        pytest.param(voter(replace(FRESH, fenced=4)), 6, False, id="reported fenced at an older epoch"),
         pytest.param(voter(replace(FRESH, gone=True)), 6, True, id="its PID 1 is gone"),
         pytest.param(voter(), 5, False, id="not above the Lease"),
         pytest.param(voter(promised=7), 6, False, id="a higher epoch is promised"),
         pytest.param(voter(promised=6), 6, True, id="the same epoch again is the same answer"),
         pytest.param(voter(blocker="cloning"), 6, False, id="a clone that is not complete is not counted"),
-        pytest.param(voter(me=Member("orders-2", "other")), 6, False, id="another incarnation is nobody"),
-        pytest.param(voter(lease=replace(LEASED, mode="alone", voters=(), k=0)), 6, False, id="nobody follows alone"),
+        pytest.param(voter(me=Member("orders-2", "other")), 6, False, id="another incarnation is not a voter"),
         pytest.param(
-            voter(LeaderLiveness(now=NOW, started=NOW - SECOND)), 6, False, id="a young heartbeat may have forgotten"
+            voter(lease=replace(LEASED, mode="alone", voters=(), k=0)), 6, False, id="no election in mode alone"
         ),
-        pytest.param(voter(LeaderLiveness(now=NOW, started=NOW - T_FENCE)), 6, True, id="an old one has not"),
+        pytest.param(
+            voter(LeaderLiveness(now=NOW, started=NOW - SECOND)),
+            6,
+            False,
+            id="restarted heartbeat may have forgotten a grant",
+        ),
+        pytest.param(
+            voter(LeaderLiveness(now=NOW, started=NOW - T_FENCE)), 6, True, id="forgotten grants have expired"
+        ),
     ],
 )
-def test_would_promise(who: Voter, epoch: int, yes: bool) -> None:
-    assert would_promise(who, epoch).yes is yes
+def test_would_promise(member: Voter, epoch: int, yes: bool) -> None:
+    assert would_promise(member, epoch).yes is yes
 
 
 ONE = replace(LEASED, voters=(B,))
 
 
-def standing(sight: LeaderLiveness, lease: LeaseState = LEASED, *, renewed: int = 0, others: int = 0) -> Candidate:
-    return Candidate(voter(sight, lease=lease, renewal_seen=renewed), others)
+def candidate_with(
+    liveness: LeaderLiveness, lease: LeaseState = LEASED, *, renewed: int = 0, others: int = 0
+) -> Candidate:
+    return Candidate(voter(liveness, lease=lease, renewal_seen=renewed), others)
 
 
 @pytest.mark.parametrize(
     ("candidate", "yes"),
     [
-        pytest.param(standing(FRESH), False, id="no suspicion"),
-        pytest.param(standing(HALF), True, id="five beats missed"),
-        pytest.param(standing(SILENT, ONE, renewed=NOW - SECOND), False, id="one vote: the Lease was renewed just now"),
-        pytest.param(standing(OLD, ONE, renewed=NOW - LEASE), True, id="one vote: nor was the Lease renewed"),
-        pytest.param(standing(replace(FRESH, fenced=5), ONE, renewed=NOW), True, id="one vote: it is fenced"),
-        pytest.param(standing(replace(FRESH, gone=True), ONE, renewed=NOW), False, id="one vote: a reset is one link"),
-        pytest.param(standing(replace(OLD, since=NOW - 1)), False, id="this holder had no time to beat yet"),
-        pytest.param(standing(replace(OLD, since=NOW - SUSPECT)), True, id="it had, and did not"),
-        pytest.param(standing(replace(OLD, since=NOW, gone=True)), True, id="gone needs no silence"),
+        pytest.param(candidate_with(FRESH), False, id="no suspicion"),
+        pytest.param(candidate_with(HALF), True, id="five heartbeats missed"),
         pytest.param(
-            standing(SILENT, replace(LEASED, k=2, no_voters=True), renewed=NOW, others=1),
-            True,
-            id="the holder says it is alone",
+            candidate_with(SILENT, ONE, renewed=NOW - SECOND), False, id="one vote: the Lease was renewed just now"
         ),
-        pytest.param(standing(SILENT, replace(ONE, no_voters=True), renewed=NOW), False, id="but nobody else answers"),
+        pytest.param(candidate_with(OLD, ONE, renewed=NOW - LEASE), True, id="one vote: the Lease has expired too"),
+        pytest.param(
+            candidate_with(replace(FRESH, fenced=5), ONE, renewed=NOW), True, id="one vote: primary is fenced"
+        ),
+        pytest.param(
+            candidate_with(replace(FRESH, gone=True), ONE, renewed=NOW),
+            False,
+            id="one vote: a reset may affect only one link",
+        ),
+        pytest.param(candidate_with(replace(OLD, since=NOW - 1)), False, id="new holder had no time for a heartbeat"),
+        pytest.param(candidate_with(replace(OLD, since=NOW - SUSPECT)), True, id="new holder missed its heartbeats"),
+        pytest.param(candidate_with(replace(OLD, since=NOW, gone=True)), True, id="exited primary needs no timeout"),
+        pytest.param(
+            candidate_with(SILENT, replace(LEASED, k=2, no_voters=True), renewed=NOW, others=1),
+            True,
+            id="holder reports no voters",
+        ),
+        pytest.param(
+            candidate_with(SILENT, replace(ONE, no_voters=True), renewed=NOW),
+            False,
+            id="holder reports no voters, and no peer answers",
+        ),
     ],
 )
-def test_may_stand(candidate: Candidate, yes: bool) -> None:
+def test_may_start_election(candidate: Candidate, yes: bool) -> None:
     assert may_start_election(candidate).yes is yes
 
 
@@ -107,21 +128,23 @@ FENCED = replace(FRESH, fenced=5)
 
 
 @pytest.mark.parametrize(
-    ("sight", "lease", "age", "yes"),
+    ("liveness", "lease", "age", "yes"),
     [
-        pytest.param(SILENT, ASYNC, ASYNC_LEASE, True, id="nobody renewed for as long as a lease lasts"),
-        pytest.param(SILENT, ASYNC, ASYNC_LEASE - 1, False, id="silence proves nothing before"),
-        pytest.param(replace(SILENT, gone=True), ASYNC, 0, False, id="nor do sockets that ended"),
-        pytest.param(FRESH, ASYNC, ASYNC_LEASE, True, id="beats are no renewals"),
-        pytest.param(FENCED, ASYNC, 0, True, id="it said fenced"),
-        pytest.param(FENCED, CLEAN, 0, False, id="it hands over in order, which loses nothing"),
-        pytest.param(FENCED, CLEAN, ASYNC_LEASE, True, id="and nobody took what it handed over"),
+        pytest.param(SILENT, ASYNC, ASYNC_LEASE, True, id="Lease expired"),
+        pytest.param(SILENT, ASYNC, ASYNC_LEASE - 1, False, id="silence before expiry proves nothing"),
+        pytest.param(replace(SILENT, gone=True), ASYNC, 0, False, id="closed sockets prove nothing"),
+        pytest.param(FRESH, ASYNC, ASYNC_LEASE, True, id="heartbeats are not renewals"),
+        pytest.param(FENCED, ASYNC, 0, True, id="primary reported fenced"),
+        pytest.param(FENCED, CLEAN, 0, False, id="lossless switchover in progress"),
+        pytest.param(FENCED, CLEAN, ASYNC_LEASE, True, id="switchover target never took the Lease"),
     ],
 )
-def test_in_mode_async_the_lease_decides_alone(sight: LeaderLiveness, lease: LeaseState, age: int, yes: bool) -> None:
-    who = voter(sight, lease=lease, renewal_seen=NOW - age)
-    assert would_promise(who, 6).yes is yes
-    assert may_start_election(Candidate(who)).yes is yes
+def test_in_mode_async_the_lease_decides_alone(
+    liveness: LeaderLiveness, lease: LeaseState, age: int, yes: bool
+) -> None:
+    member = voter(liveness, lease=lease, renewal_seen=NOW - age)
+    assert would_promise(member, 6).yes is yes
+    assert may_start_election(Candidate(member)).yes is yes
     assert lease.election_quorum == 1
 
 
@@ -135,38 +158,40 @@ def test_in_mode_async_two_holders_never_overlap(in_flight: int, kill: int) -> N
 
 
 @pytest.mark.parametrize(
-    ("lease", "position", "fine"),
+    ("lease", "position", "acceptable"),
     [
-        pytest.param(ASYNC, WalPosition(2, 1000), True, id="all that was told of"),
+        pytest.param(ASYNC, WalPosition(2, 1000), True, id="at the recorded position"),
         pytest.param(ASYNC, WalPosition(2, 2000), True, id="more"),
         pytest.param(replace(ASYNC, wal=WalPosition(2, MAX_ASYNC_LAG)), WalPosition(2, 0), True, id="a little less"),
         pytest.param(replace(ASYNC, wal=WalPosition(2, MAX_ASYNC_LAG + 1)), WalPosition(2, 0), False, id="far less"),
-        pytest.param(ASYNC, WalPosition(1, 500), True, id="it has not come to the new timeline, and is on its way"),
-        pytest.param(ASYNC, WalPosition(1, 501), False, id="an old primary with writes of its own"),
-        pytest.param(ASYNC, WalPosition(0, 0), False, id="it does not say what it holds"),
-        pytest.param(ASYNC, WalPosition(3, 5), True, id="a later timeline than was told of"),
+        pytest.param(ASYNC, WalPosition(1, 500), True, id="not yet on the new timeline"),
+        pytest.param(ASYNC, WalPosition(1, 501), False, id="diverged old primary"),
+        pytest.param(ASYNC, WalPosition(0, 0), False, id="unknown position"),
+        pytest.param(ASYNC, WalPosition(3, 5), True, id="later timeline than recorded"),
         pytest.param(
             replace(ASYNC, wal=WalPosition(3, 900), promoting=Promotion(3, 2, 800), claimed=3),
             WalPosition(2, 700),
             True,
-            id="on its way to a timeline that is not recorded yet",
+            id="before the fork of an unrecorded timeline",
         ),
         pytest.param(
             replace(ASYNC, wal=WalPosition(3, 900), promoting=Promotion(3, 2, 800), claimed=3),
             WalPosition(2, 801),
             False,
-            id="beyond the fork to it",
+            id="past the fork of an unrecorded timeline",
         ),
-        pytest.param(replace(ASYNC, wal=None), WalPosition(1, 1), True, id="nothing was told yet"),
-        pytest.param(replace(LEASED, wal=WalPosition(9, 9)), WalPosition(1, 1), True, id="quorum does not ask"),
+        pytest.param(replace(ASYNC, wal=None), WalPosition(1, 1), True, id="no recorded position"),
+        pytest.param(replace(LEASED, wal=WalPosition(9, 9)), WalPosition(1, 1), True, id="not checked in quorum mode"),
     ],
 )
-def test_mode_async_gives_up_only_so_much(lease: LeaseState, position: WalPosition, fine: bool) -> None:
-    assert (shortfall(lease, position) == "") is fine
+def test_async_mode_bounds_the_wal_that_a_candidate_may_lack(
+    lease: LeaseState, position: WalPosition, acceptable: bool
+) -> None:
+    assert (shortfall(lease, position) == "") is acceptable
 
 
 @pytest.mark.parametrize(
-    ("need", "replies", "said"),
+    ("need", "replies", "message"),
     [
         pytest.param(
             2,
@@ -178,13 +203,13 @@ def test_mode_async_gives_up_only_so_much(lease: LeaseState, position: WalPositi
             2,
             [PreVoteReply("api-2", why="PostgreSQL of api-2 is stopped"), PreVoteReply("api-3", yes=True)],
             "no quorum: 1 of 2 voters would promise; api-2: PostgreSQL of api-2 is stopped",
-            id="one says no",
+            id="one refuses",
         ),
         pytest.param(
             2,
             [PreVoteReply("api-2", age=47 * SECOND), PreVoteReply("api-3", age=None), PreVoteReply("api-4", yes=True)],
             "no quorum: 1 of 2 voters answered; api-2 last seen 45 s ago; api-3 was never seen by this instance",
-            id="in steps, so that it does not change with every look",
+            id="ages are rounded to keep the message stable",
         ),
         pytest.param(
             1,
@@ -194,8 +219,8 @@ def test_mode_async_gives_up_only_so_much(lease: LeaseState, position: WalPositi
         ),
     ],
 )
-def test_why_nobody_is_elected(need: int, replies: list[PreVoteReply], said: str) -> None:
-    assert no_quorum(need, replies) == said
+def test_no_quorum_message_explains_each_missing_vote(need: int, replies: list[PreVoteReply], message: str) -> None:
+    assert no_quorum(need, replies) == message
 
 
 def test_the_timeline_counts_before_the_lsn_and_priority_only_breaks_ties() -> None:
@@ -212,12 +237,14 @@ positions = st.builds(WalPosition, st.integers(1, 3), st.integers(0, 50))
     st.dictionaries(st.sampled_from([A, B, C]), positions, min_size=1),
     st.dictionaries(st.just("orders-3"), st.integers()),
 )
-def test_nobody_who_promised_holds_more_than_the_winner(found: dict[Member, WalPosition], rank: dict[str, int]) -> None:
+def test_winner_has_the_most_wal_of_all_voters_that_promised(
+    found: dict[Member, WalPosition], rank: dict[str, int]
+) -> None:
     assert found[choose_winner(found, rank)] == max(found.values())
 
 
 @given(st.integers(0, 99), st.integers(0, 99), st.integers(0, 99))
-def test_an_epoch_is_above_all_that_was_promised(lease: int, promised: int, heard: int) -> None:
+def test_next_epoch_exceeds_every_known_epoch(lease: int, promised: int, heard: int) -> None:
     assert next_epoch(replace(LEASED, epoch=lease), promised, heard) > max(lease, promised, heard)
 
 
@@ -233,17 +260,17 @@ def test_an_epoch_is_above_all_that_was_promised(lease: int, promised: int, hear
         ({"evidence": "silent"}, NOW),
     ],
 )
-def test_the_door_waits_while_the_old_holder_may_serve_reads(facts: dict[str, object], until: int) -> None:
+def test_gate_stays_closed_while_the_old_primary_may_serve_reads(facts: dict[str, object], until: int) -> None:
     given_ = {"clean": False, "strict": True, "renewal_seen": 0, "last_grant": 0, "swapped": NOW, **facts}
     assert gate_opens_at(**given_) == until  # type: ignore[arg-type]
 
 
 @given(st.integers(0, 5 * SECOND), st.integers(0, 5 * SECOND))
 def test_strict_reads_never_overlap(last_answer_age: int, renewal_age: int) -> None:
-    """The holder ends itself T_fence + 0.2 s after the newest answer or renewal that it sent for."""
-    door = gate_opens_at(
+    """The primary fences itself T_fence + 0.2 s after it sent its last acknowledged heartbeat or renewal."""
+    opens_at = gate_opens_at(
         evidence="silent", clean=False, strict=True, renewal_seen=NOW - renewal_age,
         last_grant=NOW - last_answer_age, swapped=NOW,
     )  # fmt: skip
     ended = max(NOW - last_answer_age, NOW - renewal_age) + T_FENCE + SECOND // 5
-    assert door >= ended
+    assert opens_at >= ended

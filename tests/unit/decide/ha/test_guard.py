@@ -1,4 +1,4 @@
-"""What keeps the fence away, in each mode and between two, and when a holder leaves the Lease alone."""
+"""The guard that keeps a primary from fencing, in each mode and between modes, and when it yields the Lease."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ ALONE = replace(QUORUM, mode="alone", voters=(), k=0)
     ("lease", "guard"),
     [(ALONE, None), (QUORUM, Guard((B, C), 1)), (ASYNCHRONOUS, Guard((B, C), 0, by_lease=True))],
 )
-def test_what_a_lease_asks_for(lease: LeaseState, guard: Guard | None) -> None:
+def test_guard_of_each_lease_mode(lease: LeaseState, guard: Guard | None) -> None:
     assert guard_of(lease) == guard
 
 
@@ -43,7 +43,9 @@ def test_what_a_lease_asks_for(lease: LeaseState, guard: Guard | None) -> None:
         (ASYNCHRONOUS, VoterChange("to-alone", "alone", (), 0), None),
     ],
 )
-def test_what_must_hold_before_the_first_step(lease: LeaseState, change: VoterChange, guard: Guard | None) -> None:
+def test_guard_required_before_a_voter_change_starts(
+    lease: LeaseState, change: VoterChange, guard: Guard | None
+) -> None:
     assert guard_during(lease, change) == guard
 
 
@@ -53,20 +55,22 @@ def test_renewals_come_often_enough_for_the_fence() -> None:
     assert renewal_interval(QUORUM, 2) == CALM
     assert renewal_interval(QUORUM, 0) == OFTEN
     assert renewal_interval(replace(ALONE, k=1), 0) == OFTEN, "on the way to quorum no voter answers yet"
-    assert renewal_interval(replace(ASYNCHRONOUS, k=1), 0, by_lease=True) == OFTEN, "nor one that is lost on the way"
+    assert renewal_interval(replace(ASYNCHRONOUS, k=1), 0, by_lease=True) == OFTEN, (
+        "the same applies to a voter lost during the change"
+    )
 
 
-def test_what_cannot_start_leaves_the_lease_alone_for_longer_than_others_wait() -> None:
-    assert not should_yield(ASYNCHRONOUS, RESTART - 1), "a start loses nothing"
+def test_primary_that_cannot_start_yields_for_longer_than_the_lease_lasts() -> None:
+    assert not should_yield(ASYNCHRONOUS, RESTART - 1), "a restart loses no data"
     assert should_yield(ASYNCHRONOUS, RESTART)
     assert should_yield(ASYNCHRONOUS, 2 * RESTART - 1)
     assert ASYNC_LEASE < RESTART
-    assert not should_yield(ASYNCHRONOUS, 2 * RESTART), "where nobody else is elected it tries again"
+    assert not should_yield(ASYNCHRONOUS, 2 * RESTART), "it retries if no other instance was elected"
     assert should_yield(QUORUM, RESTART)
-    assert not should_yield(ALONE, RESTART), "nobody else is elected there"
+    assert not should_yield(ALONE, RESTART), "mode alone has no elections"
 
 
-def test_a_pause_of_the_machine_is_seen_and_a_small_step_is_not() -> None:
+def test_machine_pause_is_detected_and_a_small_clock_step_is_not() -> None:
     assert jumped(0, ASYNC_FENCE + 1)
     assert not jumped(0, ASYNC_FENCE)
     assert not jumped(ASYNC_FENCE + 1, 0), "a clock that was set back hides nothing"

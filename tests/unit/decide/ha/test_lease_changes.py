@@ -1,4 +1,4 @@
-"""The Lease's changes: what every swap keeps."""
+"""The invariants that each Lease update preserves."""
 
 from __future__ import annotations
 
@@ -19,10 +19,10 @@ QUORUM = LeaseState(
 )  # fmt: skip
 
 
-def test_a_takeover_writes_the_voters_of_the_lease_and_not_those_who_answered() -> None:
+def test_takeover_keeps_all_voters_and_not_only_those_that_answered() -> None:
     taken = lease_changes.taken_over(QUORUM, B, 6, WalPosition(2, 500), "n")
     assert taken.holder == B
-    assert taken.voters == (A, C)  # the dead holder is a voter: what only it and C acknowledged is found again (S2)
+    assert taken.voters == (A, C)  # the old holder stays a voter, so commits that only it and C have are found (S2)
     assert taken.k == 1
     assert taken.promoting == Promotion(3, 2, 500)
     assert taken.claimed == 3
@@ -35,31 +35,31 @@ def test_a_timeline_number_is_never_claimed_twice() -> None:
 
 
 @pytest.mark.parametrize(
-    ("winner", "epoch", "state", "why"),
+    ("winner", "epoch", "state", "error"),
     [
         (B, 5, QUORUM, "not above"),
         (Member("orders-2", "another"), 6, QUORUM, "not a voter"),
         (B, 6, LeaseState(epoch=5, holder=A, bootstrap="orders-1"), "mode alone"),
     ],
 )
-def test_a_takeover_that_must_not_be(winner: Member, epoch: int, state: LeaseState, why: str) -> None:
-    with pytest.raises(ValueError, match=why):
+def test_illegal_takeover_is_rejected(winner: Member, epoch: int, state: LeaseState, error: str) -> None:
+    with pytest.raises(ValueError, match=error):
         lease_changes.taken_over(state, winner, epoch, WalPosition(1, 1), "n")
 
 
 ASYNC = replace(QUORUM, mode="async", k=0, wal=WalPosition(2, 600))
 
 
-def test_in_mode_async_a_takeover_says_what_it_may_have_lost() -> None:
+def test_async_takeover_records_the_possible_loss() -> None:
     taken = lease_changes.taken_over(ASYNC, B, 6, WalPosition(2, 500), "n")
     assert (taken.mode, taken.voters, taken.k) == ("async", (A, C), 0)
     assert taken.loss == Loss(6, A, WalPosition(2, 600), WalPosition(2, 500))
     assert taken.loss.missing == 100
-    assert taken.wal == WalPosition(2, 500), "the next one is measured by the winner"
-    assert lease_changes.reclaimed(taken, [], "n").loss == taken.loss, "it stays until it was looked at"
+    assert taken.wal == WalPosition(2, 500), "the next loss is measured from the winner's position"
+    assert lease_changes.reclaimed(taken, [], "n").loss == taken.loss, "the loss stays until it is acknowledged"
 
 
-def test_in_mode_async_nothing_is_lost_by_a_hand_over() -> None:
+def test_async_switchover_records_no_loss() -> None:
     named = lease_changes.set_switchover_target(ASYNC, B, CleanStop(2, 600))
     assert lease_changes.complete_switchover(named, 6, WalPosition(2, 700), "n").loss is None
     assert lease_changes.taken_over(named, C, 6, WalPosition(2, 700), "n").loss is None, (
@@ -68,7 +68,7 @@ def test_in_mode_async_nothing_is_lost_by_a_hand_over() -> None:
     assert lease_changes.taken_over(named, C, 6, WalPosition(2, 600), "n").loss is not None
 
 
-def test_candidates_are_no_voters() -> None:
+def test_async_mode_needs_a_candidate_and_k_zero() -> None:
     with pytest.raises(ValueError, match="at least one candidate and k = 0"):
         lease_changes.set_voters(QUORUM, "async", (B,), 1)
     with pytest.raises(ValueError, match="at least one candidate and k = 0"):
@@ -90,14 +90,14 @@ def test_preferred_winner_without_answers_leads_alone() -> None:
     assert (taken.mode, taken.voters, taken.k) == ("alone", (), 0)
 
 
-def test_the_heir_takes_over_only_when_it_was_named() -> None:
+def test_switchover_completes_only_for_a_named_target() -> None:
     with pytest.raises(ValueError, match="no switchover target"):
         lease_changes.complete_switchover(QUORUM, 6, WalPosition(2, 1000), "n")
     named = lease_changes.set_switchover_target(QUORUM, C, CleanStop(2, 900))
     assert lease_changes.complete_switchover(named, 6, WalPosition(2, 1000), "n").holder == C
 
 
-def test_the_whole_line_replaces_the_lineage_so_that_a_dead_winner_is_remembered() -> None:
+def test_recorded_history_includes_the_timeline_of_a_crashed_winner() -> None:
     state = lease_changes.taken_over(
         lease_changes.taken_over(QUORUM, B, 6, WalPosition(2, 5), "n"), C, 7, WalPosition(3, 9), "m"
     )
@@ -110,7 +110,7 @@ def test_the_whole_line_replaces_the_lineage_so_that_a_dead_winner_is_remembered
 
 
 def test_after_ten_thousand_failovers_the_lease_still_fits_into_its_annotation() -> None:
-    """Kubernetes takes 256 KiB of them. Who is on a timeline that fell out of the lineage counts as past its fork."""
+    """Annotations are limited to 256 KiB. A member on a timeline trimmed from the lineage counts as diverged."""
     line = tuple(Switch(n + 1, n, n << 24) for n in range(1, 10_001))
     taken = lease_changes.taken_over(replace(QUORUM, claimed=10_000), B, 6, WalPosition(10_000, line[-1].lsn), "n")
     recorded = lease_changes.history_recorded(taken, line)
@@ -120,7 +120,7 @@ def test_after_ten_thousand_failovers_the_lease_still_fits_into_its_annotation()
     assert attach.verdict(attach.AttachFacts(C, WalPosition(5, 5 << 24), recorded, 6)).kind != "attach"
 
 
-def test_a_number_that_a_crash_used_up_is_claimed_anew() -> None:
+def test_new_timeline_is_claimed_after_a_crash_used_up_the_previous_one() -> None:
     taken = lease_changes.taken_over(QUORUM, B, 6, WalPosition(2, 500), "n")
     again = lease_changes.claimed_again(taken, B, WalPosition(3, 520))
     assert again.promoting == Promotion(4, 3, 520)
@@ -129,14 +129,14 @@ def test_a_number_that_a_crash_used_up_is_claimed_anew() -> None:
         lease_changes.claimed_again(taken, A, WalPosition(2, 1))
 
 
-def test_a_holder_that_was_started_as_a_standby_claims_a_number_above_its_own() -> None:
+def test_holder_started_as_a_standby_claims_a_higher_timeline() -> None:
     led = replace(QUORUM, promoting=None)
     again = lease_changes.claimed_again(led, A, WalPosition(led.claimed, 700))
     assert again.promoting == Promotion(led.claimed + 1, led.claimed, 700)
     assert (again.epoch, again.voters, again.k) == (led.epoch, led.voters, led.k)
 
 
-def test_what_the_lease_names_may_not_be_deleted() -> None:
+def test_lease_names_its_holder_and_voters() -> None:
     assert QUORUM.names(A)
     assert QUORUM.names(B)
     assert not QUORUM.names(Member("orders-2", "another"))
@@ -161,24 +161,24 @@ def test_a_restore_fills_the_first_volume_before_the_first_epoch() -> None:
     begun = lease_changes.bootstrapped(filled, A, "8", "n", line)
     assert (begun.epoch, begun.timeline, begun.claimed, begun.lineage) == (1, 5, 5, line)
     assert begun.filling is None
-    assert "filling" not in lease_codec.encode(begun), "what no older agent knows is gone as soon as it is over"
+    assert "filling" not in lease_codec.encode(begun), "the key, unknown to older agents, is dropped afterwards"
     with pytest.raises(ValueError, match="another restore"):
         lease_changes.mark_restored(begun, "r1")
 
 
-def test_a_cluster_that_is_held_up_goes_on_as_if_nothing_had_been() -> None:
+def test_suspend_and_resume_leave_the_lease_unchanged() -> None:
     for state in (QUORUM, ASYNC, lease_changes.taken_over(QUORUM, B, 6, WalPosition(2, 500), "n")):
         held = lease_changes.suspended(state, "r1")
         assert held.suspended
-        assert not held.held, "its volumes hold data: nothing of what a new cluster's hold allows"
+        assert not held.held, "its volumes hold data, unlike those of a new cluster on hold"
         assert lease_codec.decode(lease_codec.encode(held)) == held
         assert replace(lease_changes.resumed(held, "r1"), bootstrap=state.bootstrap) == state
         assert is_older(lease_changes.revised(state, state), lease_changes.revised(state, held)) is False
         swapped = lease_changes.revised(replace(state, revision=4), held)
-        assert is_older(replace(state, revision=4), swapped), "a copy of before is void"
+        assert is_older(replace(state, revision=4), swapped), "an earlier copy is superseded"
 
 
-def test_nobody_is_elected_and_nothing_handed_over_while_it_is_held_up() -> None:
+def test_suspended_lease_allows_no_election_or_switchover() -> None:
     held = lease_changes.suspended(QUORUM, "r1")
     with pytest.raises(ValueError, match="a restore is replacing"):
         lease_changes.taken_over(held, B, 6, WalPosition(2, 500), "n")
@@ -191,7 +191,7 @@ def test_nobody_is_elected_and_nothing_handed_over_while_it_is_held_up() -> None
 
 
 @pytest.mark.parametrize(
-    ("state", "why"),
+    ("state", "error"),
     [
         (lease_changes.initial("orders-1"), "has no primary"),
         (lease_changes.initial("orders-1", "r1"), "has no primary"),
@@ -199,12 +199,12 @@ def test_nobody_is_elected_and_nothing_handed_over_while_it_is_held_up() -> None
         (lease_changes.suspended(QUORUM, "r2"), "another restore"),
     ],
 )
-def test_what_may_not_be_held_up(state: LeaseState, why: str) -> None:
-    with pytest.raises(ValueError, match=why):
+def test_illegal_suspension_is_rejected(state: LeaseState, error: str) -> None:
+    with pytest.raises(ValueError, match=error):
         lease_changes.suspended(state, "r1")
 
 
-def test_a_hold_is_taken_back_by_its_own_restore_and_never_after_its_data_counts() -> None:
+def test_hold_is_released_only_by_its_own_restore_and_before_the_commit() -> None:
     held = lease_changes.suspended(QUORUM, "r1")
     with pytest.raises(ValueError, match="another restore"):
         lease_changes.resumed(held, "r2")
@@ -218,7 +218,7 @@ def test_a_hold_is_taken_back_by_its_own_restore_and_never_after_its_data_counts
         lease_changes.resumed(lease_changes.initial("orders-1", "r1"), "r1")
 
 
-def test_other_data_in_place_begins_an_epoch_above_all_with_nobody_of_before() -> None:
+def test_in_place_restore_starts_a_higher_epoch_without_the_old_voters() -> None:
     led = replace(ASYNC, loss=Loss(4, B, WalPosition(1, 9), WalPosition(1, 5)), leaving=("orders-4",), claimed=9)
     ready = lease_changes.mark_restored(lease_changes.suspended(led, "r1"), "r1")
     new = Member("orders-1", "f" * 12)
@@ -228,7 +228,7 @@ def test_other_data_in_place_begins_an_epoch_above_all_with_nobody_of_before() -
         epoch=8, holder=new, bootstrap="orders-1", nonce="n", system_identifier="8", lineage=line, claimed=9,
         leaving=("orders-4",), loss=led.loss, replaced=("7",),
     )  # fmt: skip
-    assert begun.mode == "alone", "no voter of before holds any of it"
+    assert begun.mode == "alone", "no previous voter has the restored data"
     assert lease_event(LeaseSnapshot.of(ready), LeaseSnapshot.of(begun)) == "replace"
     with pytest.raises(IllegalTransition, match="in mode quorum"):
         lease_event(LeaseSnapshot.of(ready), LeaseSnapshot.of(replace(begun, mode="quorum", voters=(C,), k=1)))
@@ -246,7 +246,7 @@ def test_other_data_in_place_begins_an_epoch_above_all_with_nobody_of_before() -
         lease_changes.bootstrapped(QUORUM, A, "8", "n", line)
 
 
-def test_what_a_restore_brought_and_lost_gives_way_to_another() -> None:
+def test_another_restore_may_replace_one_whose_data_was_lost() -> None:
     lost = lease_changes.mark_restored(lease_changes.suspended(QUORUM, "r1"), "r1")
     again = lease_changes.suspended(lost, "r2", "orders-3")
     assert (again.bootstrap, again.suspended) == ("orders-3", True)
@@ -256,7 +256,7 @@ def test_what_a_restore_brought_and_lost_gives_way_to_another() -> None:
     assert replace(lease_changes.resumed(again, "r2"), bootstrap="orders-1") == QUORUM
 
 
-def test_replaced_systems_are_remembered_and_not_without_end() -> None:
+def test_list_of_replaced_systems_is_bounded() -> None:
     state = QUORUM
     for number in range(20):
         ready = lease_changes.mark_restored(lease_changes.suspended(state, "r"), "r")

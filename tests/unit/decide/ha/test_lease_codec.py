@@ -1,4 +1,4 @@
-"""The Lease as text: what is written is read back, and what cannot be read is never taken for a state."""
+"""Lease encoding: states survive a round trip, and damaged text is rejected."""
 
 from __future__ import annotations
 
@@ -38,16 +38,16 @@ states = st.builds(
 
 
 @given(states, st.none() | st.booleans(), st.integers(0, 3))
-def test_what_is_written_is_read_back(state: LeaseState, done: bool | None, later: int) -> None:
+def test_lease_state_survives_a_round_trip(state: LeaseState, done: bool | None, later: int) -> None:
     filling = None if done is None else RestoreHold("r1", done, state.epoch)
     state = replace(state, filling=filling)
     assert lease_codec.decode(lease_codec.encode(state)) == state
     read = lease_codec.decode(lease_codec.encode(replace(state, epoch=state.epoch + later)))
-    assert read.filling == (filling if not later else None), "at another epoch it is void: somebody led since"
+    assert read.filling == (filling if not later else None), "a later epoch had a primary, which voids the hold"
 
 
-def test_an_agent_that_does_not_know_the_hold_makes_it_void() -> None:
-    """It writes what it read without the epoch, or goes on to another one."""
+def test_write_by_an_older_agent_voids_the_restore_hold() -> None:
+    """An older agent writes the hold back without its epoch, or advances to another epoch."""
     held = json.loads(lease_codec.encode(lease_changes.suspended(QUORUM, "r1")))
     assert held["filling"] == ["r1", False, 5]
     assert lease_codec.decode(json.dumps(held | {"filling": ["r1", False]})).filling is None
@@ -59,22 +59,22 @@ def test_an_agent_that_does_not_know_the_hold_makes_it_void() -> None:
 
 
 @given(states, st.data())
-def test_a_damaged_text_is_never_taken_for_a_state(state: LeaseState, data: st.DataObject) -> None:
+def test_lease_without_a_required_key_is_rejected(state: LeaseState, data: st.DataObject) -> None:
     doc = json.loads(lease_codec.encode(state))
     key = data.draw(
         st.sampled_from(sorted(doc.keys() - {"wal", "loss", "filling", "replaced"}))
-    )  # of these, absent says nothing
+    )  # the excluded keys are optional
     del doc[key]
     with pytest.raises(ValueError, match="can't be read"):
         lease_codec.decode(json.dumps(doc))
 
 
 def test_the_object_keeps_the_holder_and_the_epoch_visible() -> None:
-    made = lease_codec.to_manifest(
+    manifest = lease_codec.to_manifest(
         QUORUM, cluster="orders", namespace="prod", renew_time="2026-01-01T00:00:00.000000Z", labels={"a": "b"},
         resource_version="17",
     )  # fmt: skip
-    assert made["spec"]["holderIdentity"] == "orders-1"
-    assert made["spec"]["leaseTransitions"] == 5
-    assert made["metadata"]["resourceVersion"] == "17"
-    assert lease_codec.from_manifest(made).state == QUORUM
+    assert manifest["spec"]["holderIdentity"] == "orders-1"
+    assert manifest["spec"]["leaseTransitions"] == 5
+    assert manifest["metadata"]["resourceVersion"] == "17"
+    assert lease_codec.from_manifest(manifest).state == QUORUM

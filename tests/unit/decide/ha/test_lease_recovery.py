@@ -1,4 +1,4 @@
-"""A lost Lease is written again only where nobody can know a newer one, and never with another holder."""
+"""A lost Lease is restored only if no instance can know a newer one, and never with a different holder."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ KNOWN = LeaseState(
 OLDER = replace(KNOWN, epoch=3, holder=B, voters=(A, C), claimed=2, revision=12)
 
 
-def told(
+def reporting(
     member: Member, lease: LeaseState | None = KNOWN, *, leads: bool = False, promised: int = 5, fenced: int = 0
 ) -> Instance:
     agent = Agent(
@@ -42,7 +42,7 @@ def silent(member: Member) -> Instance:
     return Instance(member.instance, claim=Claim("u", 1))
 
 
-LEADS = told(A, leads=True)
+PRIMARY = reporting(A, leads=True)
 ALONE = replace(KNOWN, mode="alone", voters=(), k=0)
 ASYNC = replace(KNOWN, mode="async", k=0)
 
@@ -50,38 +50,59 @@ ASYNC = replace(KNOWN, mode="async", k=0)
 @pytest.mark.parametrize(
     ("found", "instances", "source"),
     [
-        pytest.param(None, (LEADS, told(B), told(C)), "orders-1", id="deleted, all well"),
-        pytest.param(None, (LEADS, told(B), silent(C)), "orders-1", id="k of the voters confirm"),
-        pytest.param(None, (LEADS, silent(B), silent(C)), None, id="nobody confirms"),
-        pytest.param(None, (LEADS, told(B, promised=6), silent(C)), None, id="who promised above confirms nothing"),
-        pytest.param(None, (LEADS, told(B, promised=6), told(C)), "orders-1", id="the other does"),
-        pytest.param(None, (LEADS, told(B, promised=6), told(C, promised=6)), "orders-1", id="all answer: nobody won"),
+        pytest.param(None, (PRIMARY, reporting(B), reporting(C)), "orders-1", id="deleted, all healthy"),
+        pytest.param(None, (PRIMARY, reporting(B), silent(C)), "orders-1", id="k of the voters confirm"),
+        pytest.param(None, (PRIMARY, silent(B), silent(C)), None, id="no voter confirms"),
+        pytest.param(None, (PRIMARY, reporting(B, promised=6), silent(C)), None, id="higher promise does not confirm"),
         pytest.param(
-            None, (told(A, leads=True, fenced=5), told(B), silent(C)), None, id="who said fenced does not lead"
+            None, (PRIMARY, reporting(B, promised=6), reporting(C)), "orders-1", id="the other voter confirms"
         ),
-        pytest.param(None, (silent(A), told(B), told(C)), None, id="the holder may know more"),
-        pytest.param(None, (told(A), told(B), told(C)), "orders-1", id="nobody leads, and all answer"),
+        pytest.param(
+            None, (PRIMARY, reporting(B, promised=6), reporting(C, promised=6)), "orders-1", id="all answer, no winner"
+        ),
         pytest.param(
             None,
-            (told(A, OLDER, leads=True), told(B), told(C)),
+            (reporting(A, leads=True, fenced=5), reporting(B), silent(C)),
+            None,
+            id="fenced instance is not the primary",
+        ),
+        pytest.param(None, (silent(A), reporting(B), reporting(C)), None, id="the holder may know more"),
+        pytest.param(None, (reporting(A), reporting(B), reporting(C)), "orders-1", id="no primary, all answer"),
+        pytest.param(
+            None,
+            (reporting(A, OLDER, leads=True), reporting(B), reporting(C)),
             "orders-2",
-            id="one that leads by an older one counts as a member",
-        ),
-        pytest.param(None, (told(B, None), told(A), told(C)), None, id="no copy is no answer"),
-        pytest.param(None, (silent(A), silent(B)), None, id="nobody answers"),
-        pytest.param(None, (told(A, ALONE, leads=True), silent(B)), "orders-1", id="alone: nobody else is elected"),
-        pytest.param(None, (told(A, ALONE), silent(B)), None, id="alone, and it does not lead"),
-        pytest.param(None, (told(A, ASYNC, leads=True), silent(B)), "orders-1", id="async: its clock runs"),
-        pytest.param(OLDER, (LEADS, told(B), told(C)), "orders-1", id="restored from an older copy"),
-        pytest.param(
-            replace(OLDER, epoch=7, revision=13), (LEADS, told(B), told(C)), "orders-1", id="and written on from there"
+            id="primary with an older Lease counts as a member",
         ),
         pytest.param(
-            None, (LEADS, told(B, replace(KNOWN, voters=(C,))), told(C)), None, id="two histories need a person"
+            None, (reporting(B, None), reporting(A), reporting(C)), None, id="agent without a copy counts as silent"
+        ),
+        pytest.param(None, (silent(A), silent(B)), None, id="no agent answers"),
+        pytest.param(
+            None, (reporting(A, ALONE, leads=True), silent(B)), "orders-1", id="alone: no election is possible"
+        ),
+        pytest.param(None, (reporting(A, ALONE), silent(B)), None, id="alone: holder is not running as primary"),
+        pytest.param(
+            None, (reporting(A, ASYNC, leads=True), silent(B)), "orders-1", id="async: holder is still the primary"
+        ),
+        pytest.param(OLDER, (PRIMARY, reporting(B), reporting(C)), "orders-1", id="restored from an older copy"),
+        pytest.param(
+            replace(OLDER, epoch=7, revision=13),
+            (PRIMARY, reporting(B), reporting(C)),
+            "orders-1",
+            id="older copy that was updated afterwards",
+        ),
+        pytest.param(
+            None,
+            (PRIMARY, reporting(B, replace(KNOWN, voters=(C,))), reporting(C)),
+            None,
+            id="diverged histories need manual intervention",
         ),
     ],
 )
-def test_mend(found: LeaseState | None, instances: tuple[Instance, ...], source: str | None) -> None:
+def test_lease_is_recovered_only_when_no_newer_one_can_exist(
+    found: LeaseState | None, instances: tuple[Instance, ...], source: str | None
+) -> None:
     result = recover_lease(found, instances)
     if source is None:
         assert isinstance(result, LeaseUnrecoverable)
@@ -109,20 +130,23 @@ def test_mend(found: LeaseState | None, instances: tuple[Instance, ...], source:
         (replace(KNOWN, epoch=6, revision=1), KNOWN, False),
     ],
 )
-def test_what_is_void(state: LeaseState, than: LeaseState, older: bool) -> None:
+def test_is_older_detects_a_superseded_lease(state: LeaseState, than: LeaseState, older: bool) -> None:
     assert is_older(state, than) is older
 
 
-def test_renewals_are_not_counted_and_every_change_is() -> None:
+def test_revision_counts_changes_but_not_renewals() -> None:
     assert revised(KNOWN, replace(KNOWN, no_voters=True)).revision == 20
-    assert revised(KNOWN, lease_changes.mark_opened(replace(KNOWN, opened=False))).revision == 20, "it says the same"
+    assert revised(KNOWN, lease_changes.mark_opened(replace(KNOWN, opened=False))).revision == 20, (
+        "the content is unchanged"
+    )
     assert revised(KNOWN, lease_changes.reclaimed(KNOWN, [], "n")).revision == 21
 
 
-class Herd:
-    """A cluster's past, drawn at random by the protocol's rules: takeovers by promises, reclaims, changes of voters.
+class RandomHistory:
+    """A random Lease history that obeys the protocol: elections, reclaims and voter changes.
 
-    Whoever writes knows what it wrote; others see it, or not. A holder that was replaced may not know it yet.
+    The writer of a Lease always knows it, while other members may miss it. A replaced holder may not know yet that it
+    was replaced.
     """
 
     def __init__(self, seed: int) -> None:
@@ -148,10 +172,10 @@ class Herd:
                 self.known[self.random.choice(self.members)] = lease
             case "elect":
                 epoch = max(lease.epoch, *self.promised.values()) + 1
-                gave = self.random.sample(lease.voters, self.random.randint(0, len(lease.voters)))
-                self.promised.update(dict.fromkeys(gave, epoch))
-                if lease.mode == "quorum" and len(gave) >= lease.election_quorum:
-                    winner = self.random.choice(gave)
+                promisers = self.random.sample(lease.voters, self.random.randint(0, len(lease.voters)))
+                self.promised.update(dict.fromkeys(promisers, epoch))
+                if lease.mode == "quorum" and len(promisers) >= lease.election_quorum:
+                    winner = self.random.choice(promisers)
                     self.write(
                         winner, lease_changes.taken_over(lease, winner, epoch, WalPosition(lease.claimed, 7), "n")
                     )
@@ -173,29 +197,29 @@ class Herd:
 
 @settings(max_examples=400, deadline=None)
 @given(st.integers(0, 1 << 32))
-def test_whoever_answers_the_newest_holder_stays_and_so_do_its_voters(seed: int) -> None:
-    herd = Herd(seed)
-    for _ in range(herd.random.randint(1, 25)):
-        herd.step()
-    found = None if herd.random.random() < 0.5 else herd.random.choice(herd.past)
+def test_recovery_keeps_newest_holder_and_voters_whichever_agents_answer(seed: int) -> None:
+    history = RandomHistory(seed)
+    for _ in range(history.random.randint(1, 25)):
+        history.step()
+    found = None if history.random.random() < 0.5 else history.random.choice(history.past)
     instances = []
-    for m in herd.members:
-        lease = herd.known[m]
-        leads = lease.holder == m and herd.random.random() < 0.8  # also one that was replaced and does not know it
-        answers = herd.random.random() < 0.7
-        instances.append(told(m, lease, leads=leads, promised=herd.promised[m]) if answers else silent(m))
+    for m in history.members:
+        lease = history.known[m]
+        leads = lease.holder == m and history.random.random() < 0.8  # includes a deposed primary
+        answers = history.random.random() < 0.7
+        instances.append(reporting(m, lease, leads=leads, promised=history.promised[m]) if answers else silent(m))
     if found is not None and not is_behind(found, instances):
         return
     result = recover_lease(found, instances)
     if isinstance(result, RecoveredLease):
-        newest = herd.lease
+        newest = history.lease
         assert (result.state.holder, result.state.claimed) == (newest.holder, newest.claimed)
         assert (result.state.voters, result.state.k) == (newest.voters, newest.k)
-        assert all(is_older(state, result.state) for state in herd.past)
+        assert all(is_older(state, result.state) for state in history.past)
 
 
 @pytest.mark.parametrize("loss", ["deleted", "restored"])
-def test_the_controller_writes_it_again_and_the_cluster_goes_on(loss: str) -> None:
+def test_controller_restores_the_lease_and_the_cluster_becomes_ready(loss: str) -> None:
     w = world(3)
     w.settle()
     before = w.lease
@@ -214,7 +238,7 @@ def test_the_controller_writes_it_again_and_the_cluster_goes_on(loss: str) -> No
     assert w.settle().verdict.standing is Readiness.READY
 
 
-def test_volumes_without_a_lease_get_their_pods_so_that_they_can_tell() -> None:
+def test_pods_are_created_without_a_lease_so_agents_can_report_their_copies() -> None:
     w = world(3)
     w.settle()
     w.pods.clear()
@@ -224,20 +248,20 @@ def test_volumes_without_a_lease_get_their_pods_so_that_they_can_tell() -> None:
     assert plan.verdict.standing is Readiness.READY
 
 
-def test_what_a_restore_in_place_brought_counts_also_in_a_lease_that_was_written_again() -> None:
-    """Its volume may hold the other data already: by a Lease that has forgotten it nobody could run on either."""
+def test_recovered_lease_keeps_a_completed_in_place_restore() -> None:
+    """The volume may already hold the restored data. If the Lease lost that record, neither data set could start."""
     lifted = lease_changes.mark_restored(lease_changes.suspended(KNOWN, "r1"), "r1")
-    mended = recover_lease(None, (told(A, lifted), told(B, lifted), told(C, lifted)))
-    assert isinstance(mended, RecoveredLease)
-    filling = mended.state.filling
+    recovered = recover_lease(None, (reporting(A, lifted), reporting(B, lifted), reporting(C, lifted)))
+    assert isinstance(recovered, RecoveredLease)
+    filling = recovered.state.filling
     assert filling is not None
-    assert (filling.restore, filling.done, filling.epoch) == ("r1", True, mended.state.epoch)
-    assert mended.state.bootstrap == lifted.bootstrap
-    assert lease_codec.decode(lease_codec.encode(mended.state)) == mended.state
+    assert (filling.restore, filling.done, filling.epoch) == ("r1", True, recovered.state.epoch)
+    assert recovered.state.bootstrap == lifted.bootstrap
+    assert lease_codec.decode(lease_codec.encode(recovered.state)) == recovered.state
 
 
-def test_a_restore_in_place_that_still_prepares_begins_anew() -> None:
+def test_recovered_lease_drops_an_in_place_restore_that_is_still_preparing() -> None:
     held = lease_changes.suspended(KNOWN, "r1")
-    mended = recover_lease(None, (told(A, held), told(B, held), told(C, held)))
-    assert isinstance(mended, RecoveredLease)
-    assert mended.state.filling is None
+    recovered = recover_lease(None, (reporting(A, held), reporting(B, held), reporting(C, held)))
+    assert isinstance(recovered, RecoveredLease)
+    assert recovered.state.filling is None

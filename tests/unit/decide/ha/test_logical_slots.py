@@ -1,4 +1,4 @@
-"""Whose flush a consumer of a logical slot waits for: whoever is elected holds what it has seen."""
+"""The voters that logical slots wait for, chosen so that any elected primary has all that a consumer has seen."""
 
 from __future__ import annotations
 
@@ -45,7 +45,7 @@ def test_every_set_that_can_elect_holds_what_a_consumer_saw(
 
 
 @given(leases(), _SOME, _SOME)
-def test_who_streams_comes_first_and_who_is_waited_for_already_stays(
+def test_streaming_voters_are_preferred_and_then_already_synchronized_ones(
     lease: LeaseState, streaming: set[Member], present: set[Member]
 ) -> None:
     waited = set(synchronized_voters(lease, streaming, tuple(present)))
@@ -53,18 +53,18 @@ def test_who_streams_comes_first_and_who_is_waited_for_already_stays(
     assert waited <= live or live <= waited
     kept = live & present
     assert waited <= kept or kept <= waited
-    assert set(synchronized_voters(lease, streaming, tuple(waited))) == waited, "it does not change for nothing"
+    assert set(synchronized_voters(lease, streaming, tuple(waited))) == waited, "the choice must be stable"
 
 
 @given(leases())
-def test_a_voter_runs_with_what_its_election_will_bring(lease: LeaseState) -> None:
+def test_voter_is_preconfigured_with_the_set_it_needs_if_elected(lease: LeaseState) -> None:
     for voter in lease.voters:
         elected = taken_over(lease, voter, 6, WalPosition(1, 100), "n")
         assert synchronized_if_elected(lease, voter) == synchronized_voters(elected)
     assert synchronized_if_elected(lease, Member("orders-1", "a")) == ()
 
 
-def test_nobody_is_waited_for_where_nobody_can_be_elected() -> None:
+def test_no_voter_is_synchronized_in_mode_alone() -> None:
     assert synchronized_voters(LeaseState(1, MEMBERS[0], "orders-1", "alone")) == ()
 
 
@@ -72,12 +72,12 @@ def _change(voters: tuple[Member, ...], k: int) -> VoterChange:
     return VoterChange("remove", "quorum", voters, k)
 
 
-def test_consumers_end_when_what_they_saw_may_be_unknown_to_the_new_voters() -> None:
+def test_consumers_are_disconnected_if_new_voters_may_lack_what_they_received() -> None:
     two, three, four = MEMBERS[:3]
     assert not must_disconnect_consumers(_change((two, three), 1), {two}, 1)
-    assert must_disconnect_consumers(_change((two, three), 1), {two, four}, 1), "four leaves, and was waited for"
-    assert must_disconnect_consumers(_change((two, three), 2), {two}, 1), "two must have it now"
-    assert must_disconnect_consumers(_change((two, three), 1), {two}, 0), "nothing was waited for before"
+    assert must_disconnect_consumers(_change((two, three), 1), {two, four}, 1), "a synchronized voter leaves"
+    assert must_disconnect_consumers(_change((two, three), 2), {two}, 1), "k rises to two"
+    assert must_disconnect_consumers(_change((two, three), 1), {two}, 0), "no voter was synchronized before"
     assert not must_disconnect_consumers(VoterChange("to-alone", "alone", (), 0), {two}, 1)
     assert synchronized_after(_change((two, three), 1), {three}, (two,)) == (three,)
     assert synchronized_after(VoterChange("to-alone", "alone", (), 0), {three}, (two,)) == ()

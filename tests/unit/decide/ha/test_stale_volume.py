@@ -1,4 +1,4 @@
-"""A holder's volume that was put back to an older state: a replica that has everything leads in its place."""
+"""If the primary's volume is rolled back to an older state, an up-to-date replica takes over."""
 
 from __future__ import annotations
 
@@ -20,32 +20,38 @@ LEASE = LeaseState(
     epoch=5, holder=A, bootstrap="orders-1", mode="quorum", voters=(B,), k=1, lineage=(Switch(3, 1, 100),), claimed=3,
     wal=WalPosition(3, 900),
 )  # fmt: skip
-GONE = VolumeFacts(LEASE, timeline=3, has_lease_wal=False)
+ROLLED_BACK = VolumeFacts(LEASE, timeline=3, has_lease_wal=False)
 
 
 @pytest.mark.parametrize(
-    ("facts", "said"),
+    ("facts", "fragment"),
     [
-        pytest.param(GONE, "its WAL had reached", id="a snapshot of some minutes ago"),
+        pytest.param(ROLLED_BACK, "its WAL had reached", id="snapshot from minutes ago"),
         pytest.param(
-            replace(GONE, timeline=1, has_lease_wal=True), "on timeline 1, but was on 3", id="from before a failover"
+            replace(ROLLED_BACK, timeline=1, has_lease_wal=True),
+            "on timeline 1, but was on 3",
+            id="from before a failover",
         ),
-        pytest.param(replace(GONE, has_lease_wal=True), "", id="a crash, or a checkpoint since"),
-        pytest.param(replace(GONE, timeline=4), "", id="promoted since the renewal"),
-        pytest.param(replace(GONE, lease=replace(LEASE, wal=None)), "", id="nothing was told yet"),
-        pytest.param(replace(GONE, lease=replace(LEASE, promoting=Promotion(4, 3, 800))), "", id="broken off"),
-        pytest.param(replace(GONE, lease=replace(LEASE, mode="alone", voters=())), "", id="nobody has more"),
-        pytest.param(replace(GONE, lease=replace(LEASE, mode="async", k=0)), "", id="a replica may have even less"),
+        pytest.param(replace(ROLLED_BACK, has_lease_wal=True), "", id="a crash, or a checkpoint since"),
+        pytest.param(replace(ROLLED_BACK, timeline=4), "", id="promoted since the renewal"),
+        pytest.param(replace(ROLLED_BACK, lease=replace(LEASE, wal=None)), "", id="no WAL position in the Lease"),
+        pytest.param(
+            replace(ROLLED_BACK, lease=replace(LEASE, promoting=Promotion(4, 3, 800))), "", id="interrupted promotion"
+        ),
+        pytest.param(replace(ROLLED_BACK, lease=replace(LEASE, mode="alone", voters=())), "", id="no replica has more"),
+        pytest.param(
+            replace(ROLLED_BACK, lease=replace(LEASE, mode="async", k=0)), "", id="a replica may have even less"
+        ),
     ],
 )
-def test_who_must_not_start(facts: VolumeFacts, said: str) -> None:
-    found = stale_reason(facts)
-    assert said in found
-    assert bool(said) == bool(found)
+def test_primary_with_a_stale_volume_must_not_start(facts: VolumeFacts, fragment: str) -> None:
+    reason = stale_reason(facts)
+    assert fragment in reason
+    assert bool(fragment) == bool(reason)
 
 
-def test_a_file_that_waits_to_be_written_anew_reaches_nowhere(tmp_path: Path) -> None:
-    """PostgreSQL gives old files the names of later ones; their pages say where they were."""
+def test_recycled_wal_segment_does_not_contain_the_lsn(tmp_path: Path) -> None:
+    """PostgreSQL recycles old segments under future names, but their page headers keep the old addresses."""
     lsn = 7 * SEGMENT_SIZE + 3 * 8192 + 50
 
     def page(address: int) -> bytes:

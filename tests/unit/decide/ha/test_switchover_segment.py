@@ -1,4 +1,4 @@
-"""When a switchover begins a new WAL segment first: where it shortens the wait of clients, and holds up no stop."""
+"""A switchover first starts a new WAL segment if that shortens the clients' wait and does not delay shutdown."""
 
 from __future__ import annotations
 
@@ -23,39 +23,39 @@ def begins(lease: LeaseState = LEASE, streams: list[Stream] = BOTH, **change: An
     return begins_segment(lease, streams, **{"flushed": HERE, "strangers": False} | change)
 
 
-def test_with_voters_that_keep_up_it_does() -> None:
+def test_new_segment_starts_when_all_voters_keep_up() -> None:
     assert begins()
 
 
 @pytest.mark.parametrize("mode", ["alone", "async", "follow"])
-def test_in_other_modes_it_does_not(mode: Any) -> None:
+def test_no_new_segment_outside_quorum_mode(mode: Any) -> None:
     assert not begins(replace(LEASE, mode=mode))
 
 
-def test_of_a_segment_that_has_just_begun_little_is_copied() -> None:
+def test_no_new_segment_if_the_current_one_is_nearly_empty() -> None:
     assert not begins(flushed=7 * SEGMENT_SIZE + LITTLE - 1)
 
 
-def test_where_a_replica_cluster_or_a_copy_would_get_the_zeros_it_does_not() -> None:
+def test_no_new_segment_if_a_replica_cluster_or_clone_would_receive_the_padding() -> None:
     assert not begins(strangers=True)
 
 
 @pytest.mark.parametrize(
     "streams",
     [
-        pytest.param([*BOTH, Stream(D, True, 0)], id="a member that is no voter"),
-        pytest.param([Stream(B, True, 0)], id="a voter that is away"),
-        pytest.param([Stream(B, True, 0), Stream(C, False, 0)], id="one that catches up"),
-        pytest.param([Stream(B, True, 0), Stream(C, True, LITTLE)], id="one that is behind"),
-        pytest.param([Stream(B, True, 0), Stream(B, True, 0)], id="the same one twice"),
+        pytest.param([*BOTH, Stream(D, True, 0)], id="nonvoting member"),
+        pytest.param([Stream(B, True, 0)], id="unavailable voter"),
+        pytest.param([Stream(B, True, 0), Stream(C, False, 0)], id="voter catching up"),
+        pytest.param([Stream(B, True, 0), Stream(C, True, LITTLE)], id="lagging voter"),
+        pytest.param([Stream(B, True, 0), Stream(B, True, 0)], id="same voter twice"),
     ],
 )
-def test_where_a_stop_would_wait_for_the_zeros_it_does_not(streams: list[Stream]) -> None:
+def test_no_new_segment_if_shutdown_would_wait_for_the_padding(streams: list[Stream]) -> None:
     assert not begins(streams=streams)
 
 
 @pytest.mark.parametrize("left", [SEGMENT_SIZE, SEGMENT_SIZE // 2 + 1, SPARED + 1, SPARED, 1, 0, -LITTLE])
-def test_a_segment_is_filled_in_pieces_up_to_what_clients_may_need(left: int) -> None:
+def test_segment_is_filled_in_pieces_leaving_a_reserve_for_clients(left: int) -> None:
     pieces = []
     while piece := filler(left - sum(pieces)):
         pieces.append(piece)

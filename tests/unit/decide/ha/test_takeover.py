@@ -1,4 +1,4 @@
-"""A takeover that somebody forces: when it may be, what it writes, and who is asked."""
+"""Forced takeover: its preconditions, the Lease that it writes, and how the controller requests it."""
 
 from __future__ import annotations
 
@@ -26,57 +26,57 @@ from matriarch.postgres.timeline import Switch, WalPosition
 from tests.unit.support.cluster_world import World, world
 
 A, B, C = (Member(f"orders-{i}", f"{i}" * 12) for i in (1, 2, 3))
-BACK = replace(A, incarnation="b" * 12)  # A's volume under a new claim
+REBOUND = replace(A, incarnation="b" * 12)  # A's volume under a new claim
 ALONE = LeaseState(
     epoch=7, holder=A, bootstrap="orders-1", system_identifier="7", opened=True, lineage=(Switch(3, 1, 100),),
     claimed=4, wal=WalPosition(3, 900),
 )  # fmt: skip
 QUORUM = replace(ALONE, mode="quorum", voters=(B, C), k=1, wal=None)
 AT = WalPosition(3, 500)
-MAY = TakeoverFacts(7, B, ALONE, AT, SILENCE)
+ALLOWED = TakeoverFacts(7, B, ALONE, AT, SILENCE)
 
 
 @pytest.mark.parametrize(
-    ("facts", "why"),
+    ("facts", "fragment"),
     [
-        (MAY, ""),
-        (replace(MAY, lease=QUORUM), ""),
-        (replace(MAY, epoch=6), "for epoch 6, but the cluster is at 7"),
-        (replace(MAY, epoch=8), "for epoch 8, but the cluster is at 7"),
-        (replace(MAY, lease=replace(ALONE, mode="follow")), "promote it through spec.replica"),
-        (replace(MAY, me=A), "orders-1 is already the primary"),
-        (replace(MAY, me=A, outdated=True, silent=0), ""),
+        (ALLOWED, ""),
+        (replace(ALLOWED, lease=QUORUM), ""),
+        (replace(ALLOWED, epoch=6), "for epoch 6, but the cluster is at 7"),
+        (replace(ALLOWED, epoch=8), "for epoch 8, but the cluster is at 7"),
+        (replace(ALLOWED, lease=replace(ALONE, mode="follow")), "promote it through spec.replica"),
+        (replace(ALLOWED, me=A), "orders-1 is already the primary"),
+        (replace(ALLOWED, me=A, outdated=True, silent=0), ""),
         (
-            replace(MAY, me=A, outdated=True, others=[OtherInstance(C, WalPosition(3, 501), True)]),
+            replace(ALLOWED, me=A, outdated=True, others=[OtherInstance(C, WalPosition(3, 501), True)]),
             "name orders-3 instead",
         ),
-        (replace(MAY, others=[OtherInstance(A, WalPosition(3, 400), True, outdated=True)]), ""),
-        (replace(MAY, blocker="orders-2 is cloning"), "orders-2 is cloning: wait"),
-        (replace(MAY, silent=SILENCE - 1), "retry in 1 s"),
-        (replace(MAY, silent=4 * SECOND), "retry in 11 s"),
-        (replace(MAY, others=[OtherInstance(A, holds_data=True)]), "orders-1 still answers and has its data"),
-        (replace(MAY, others=[OtherInstance(replace(A, incarnation="new"))]), ""),
-        (replace(MAY, others=[OtherInstance(C, AT, True, streaming=True)]), "orders-3 streams from orders-1"),
-        (replace(MAY, others=[OtherInstance(C, AT, True)]), ""),
-        (replace(MAY, me=BACK, others=[OtherInstance(C, AT, True, streaming=True)]), ""),
+        (replace(ALLOWED, others=[OtherInstance(A, WalPosition(3, 400), True, outdated=True)]), ""),
+        (replace(ALLOWED, blocker="orders-2 is cloning"), "orders-2 is cloning: wait"),
+        (replace(ALLOWED, silent=SILENCE - 1), "retry in 1 s"),
+        (replace(ALLOWED, silent=4 * SECOND), "retry in 11 s"),
+        (replace(ALLOWED, others=[OtherInstance(A, holds_data=True)]), "orders-1 still answers and has its data"),
+        (replace(ALLOWED, others=[OtherInstance(replace(A, incarnation="new"))]), ""),
+        (replace(ALLOWED, others=[OtherInstance(C, AT, True, streaming=True)]), "orders-3 streams from orders-1"),
+        (replace(ALLOWED, others=[OtherInstance(C, AT, True)]), ""),
+        (replace(ALLOWED, me=REBOUND, others=[OtherInstance(C, AT, True, streaming=True)]), ""),
         (
-            replace(MAY, me=BACK, others=[OtherInstance(C, WalPosition(3, 501), True, streaming=True)]),
+            replace(ALLOWED, me=REBOUND, others=[OtherInstance(C, WalPosition(3, 501), True, streaming=True)]),
             "name orders-3 instead",
         ),
-        (replace(MAY, others=[OtherInstance(C, AT, True, streaming=True), OtherInstance(BACK, AT, True)]), ""),
-        (replace(MAY, others=[OtherInstance(C, WalPosition(3, 501), True)]), "name orders-3 instead"),
-        (replace(MAY, others=[OtherInstance(C, WalPosition(4, 10), True)]), "name orders-3 instead"),
-        (replace(MAY, others=[OtherInstance(C, WalPosition(2, 900), True)]), ""),
-        (replace(MAY, others=[OtherInstance(C, None, True)]), "orders-3 answers and may have more WAL"),
+        (replace(ALLOWED, others=[OtherInstance(C, AT, True, streaming=True), OtherInstance(REBOUND, AT, True)]), ""),
+        (replace(ALLOWED, others=[OtherInstance(C, WalPosition(3, 501), True)]), "name orders-3 instead"),
+        (replace(ALLOWED, others=[OtherInstance(C, WalPosition(4, 10), True)]), "name orders-3 instead"),
+        (replace(ALLOWED, others=[OtherInstance(C, WalPosition(2, 900), True)]), ""),
+        (replace(ALLOWED, others=[OtherInstance(C, None, True)]), "orders-3 answers and may have more WAL"),
     ],
 )
-def test_when_it_may_be(facts: TakeoverFacts, why: str) -> None:
-    said = takeover.refusal(facts)
-    assert (why in said) if why else not said
+def test_takeover_is_refused_unless_its_preconditions_hold(facts: TakeoverFacts, fragment: str) -> None:
+    refusal = takeover.refusal(facts)
+    assert (fragment in refusal) if fragment else not refusal
 
 
 @pytest.mark.parametrize(("state", "wal"), [(ALONE, WalPosition(3, 900)), (QUORUM, UNKNOWN)])
-def test_what_it_writes(state: LeaseState, wal: WalPosition) -> None:
+def test_takeover_writes_a_lease_in_mode_alone_and_records_the_loss(state: LeaseState, wal: WalPosition) -> None:
     forced = lease_changes.force_takeover(state, B, 9, AT, "n")
     assert (forced.epoch, forced.holder, forced.mode, forced.voters, forced.k) == (9, B, "alone", (), 0)
     assert forced.claimed == 5, "above every claim, real or not (I6)"
@@ -90,16 +90,16 @@ def test_what_it_writes(state: LeaseState, wal: WalPosition) -> None:
     for wrong in (7, 6):
         with pytest.raises(ValueError, match="not above"):
             lease_changes.force_takeover(state, B, wrong, AT, "n")
-    again = lease_changes.force_takeover(state, A, 9, AT, "n")  # its volume was put back
+    again = lease_changes.force_takeover(state, A, 9, AT, "n")  # its volume was rolled back
     assert (again.holder, again.voters, again.promoting) == (A, (), Promotion(5, 3, 500))
     assert lease_event(LeaseSnapshot.of(state), LeaseSnapshot.of(again)) == "force"
 
 
 def test_clients_wait_where_replicas_are_required_and_not_where_they_are_preferred() -> None:
     forced = lease_changes.force_takeover(QUORUM, B, 9, AT, "n")
-    wish = DesiredQuorum(("orders-1", "orders-2"), 1, required=True)
-    assert standby_names(forced, wish) == UNSATISFIABLE
-    assert standby_names(forced, replace(wish, required=False)) == ""
+    desired = DesiredQuorum(("orders-1", "orders-2"), 1, required=True)
+    assert standby_names(forced, desired) == UNSATISFIABLE
+    assert standby_names(forced, replace(desired, required=False)) == ""
 
 
 @pytest.mark.parametrize("state", [ALONE, QUORUM])
@@ -115,19 +115,19 @@ def test_the_lost_primary_comes_back_as_a_replica_that_is_rewound(state: LeaseSt
 
 
 @pytest.mark.parametrize("state", [ALONE, QUORUM])
-def test_a_primary_tells_how_far_it_is(state: LeaseState) -> None:
+def test_renewal_records_the_wal_position_of_the_primary(state: LeaseState) -> None:
     at = WalPosition(3, 950)
-    told = lease_changes.renewed_with(state, no_voters=False, wal=at)
-    assert told.wal == at
-    assert lease_changes.renewed_with(told, no_voters=False).wal == at
-    assert lease_changes.renewed_with(replace(told, mode="follow"), no_voters=False, wal=at).wal is None
+    renewed = lease_changes.renewed_with(state, no_voters=False, wal=at)
+    assert renewed.wal == at
+    assert lease_changes.renewed_with(renewed, no_voters=False).wal == at
+    assert lease_changes.renewed_with(replace(renewed, mode="follow"), no_voters=False, wal=at).wal is None
 
 
 # --- the controller ---------------------------------------------------------------------------------------------------
 
 
-def dead_end() -> World:
-    """Two instances: the primary went on alone, and is lost with its volume."""
+def lost_primary() -> World:
+    """Return a two-instance cluster whose primary continued alone and was then lost with its volume."""
     w = world(2, number=1, required=False)
     assert w.settle().verdict.standing is Readiness.READY
     assert w.lease is not None
@@ -137,15 +137,15 @@ def dead_end() -> World:
     return w
 
 
-def ask(w: World, request: str | None) -> None:
+def request_takeover(w: World, request: str | None) -> None:
     w.desired = replace(w.desired, takeover=request)
 
 
-def test_the_way_out_is_said_and_the_volume_s_place_is_kept() -> None:
-    w = dead_end()
+def test_status_suggests_takeover_and_the_lost_pvc_is_not_recreated() -> None:
+    w = lost_primary()
     del w.pods["orders-2"]
     plan = w.reconcile()
-    assert CreatePod("orders-2") in plan.actions, "what is left must run to go on"
+    assert CreatePod("orders-2") in plan.actions, "the surviving instance must run to take over"
     assert not any(isinstance(a, CreateClaim) for a in plan.actions)
     w.tick()
     w.tick()
@@ -154,8 +154,8 @@ def test_the_way_out_is_said_and_the_volume_s_place_is_kept() -> None:
     assert "`matriarch promote orders orders-2 --force`" in verdict.message
 
 
-def test_the_way_out_is_said_in_mode_async_once_nobody_took_over() -> None:
-    w = dead_end()
+def test_async_mode_suggests_takeover_once_no_replica_was_elected() -> None:
+    w = lost_primary()
     assert w.lease is not None
     voter = Member("orders-2", w.members["orders-2"])
     w.lease = lease_changes.set_voters(w.lease, "async", (voter,), 0)
@@ -164,11 +164,11 @@ def test_the_way_out_is_said_in_mode_async_once_nobody_took_over() -> None:
     assert "--force" in decide(w.facts(), w.now + timedelta(minutes=2)).verdict.message
 
 
-def test_a_request_is_handed_on_once_and_the_cluster_heals() -> None:
-    w = dead_end()
+def test_request_is_forwarded_once_and_the_cluster_recovers() -> None:
+    w = lost_primary()
     assert w.lease is not None
     epoch = w.lease.epoch
-    ask(w, f"orders-2@{epoch}")
+    request_takeover(w, f"orders-2@{epoch}")
     assert w.reconcile().actions == (TakeOver("orders-2", epoch),)
     assert not any(isinstance(a, TakeOver) for a in w.reconcile().actions)
     w.lease = lease_changes.force_takeover(w.lease, Member("orders-2", w.members["orders-2"]), epoch + 1, AT, "n")
@@ -177,14 +177,14 @@ def test_a_request_is_handed_on_once_and_the_cluster_heals() -> None:
     assert CreateClaim("orders-1") in w.log
     assert w.memory.switchover is not None
     assert w.memory.switchover.state == "done"
-    assert w.memory.failed_over is None, "somebody asked for it"
+    assert w.memory.failed_over is None, "a requested takeover is not a failover"
     lost = next(c for c in cluster_conditions(w.facts(), plan.verdict, w.now) if c.type == "PossibleLoss")
     assert lost.reason == "ForcedTakeover"
     assert "orders-1 was replaced by force" in lost.message
 
 
 @pytest.mark.parametrize(
-    ("request_", "why"),
+    ("request_", "fragment"),
     [
         ("orders-2", "INSTANCE@EPOCH"),
         ("orders-2@x", "INSTANCE@EPOCH"),
@@ -192,39 +192,39 @@ def test_a_request_is_handed_on_once_and_the_cluster_heals() -> None:
         ("orders-3@{}", "orders-3 does not answer"),
     ],
 )
-def test_what_is_plain_is_refused_at_once_and_never_later(request_: str, why: str) -> None:
-    w = dead_end()
+def test_invalid_request_is_refused_immediately_and_not_retried(request_: str, fragment: str) -> None:
+    w = lost_primary()
     assert w.lease is not None
-    ask(w, request_.format(w.lease.epoch))
-    (said,) = w.reconcile().actions
-    assert isinstance(said, Announce)
-    assert (said.reason, why in said.message) == ("TakeoverRefused", True)
+    request_takeover(w, request_.format(w.lease.epoch))
+    (announcement,) = w.reconcile().actions
+    assert isinstance(announcement, Announce)
+    assert (announcement.reason, fragment in announcement.message) == ("TakeoverRefused", True)
     assert w.reconcile().actions == ()
 
 
-def test_a_cluster_that_serves_refuses_it_and_does_not_remember_it_for_a_worse_day() -> None:
+def test_request_refused_by_a_serving_cluster_is_not_applied_in_a_later_outage() -> None:
     w = world(2, number=1, required=False)
     w.settle()
     assert w.lease is not None
-    ask(w, f"orders-2@{w.lease.epoch}")
-    (said,) = w.reconcile().actions
-    assert isinstance(said, Announce)
-    assert "accepts writes" in said.message
+    request_takeover(w, f"orders-2@{w.lease.epoch}")
+    (announcement,) = w.reconcile().actions
+    assert isinstance(announcement, Announce)
+    assert "accepts writes" in announcement.message
     w.lease = lease_changes.set_voters(w.lease, "alone", (), 0)
     del w.pods["orders-1"], w.claims["orders-1"], w.members["orders-1"]
     assert not any(isinstance(a, TakeOver) for _ in range(5) for a in w.reconcile().actions)
-    ask(w, f"orders-2@{w.lease.epoch}@again")
+    request_takeover(w, f"orders-2@{w.lease.epoch}@again")
     assert any(isinstance(a, TakeOver) for a in w.reconcile().actions)
 
 
 @pytest.mark.parametrize("count", [1, 2])
-def test_the_volume_of_who_led_alone_under_a_new_claim_leads_again_when_somebody_says_so(count: int) -> None:
+def test_primary_volume_under_a_new_pvc_becomes_primary_again_on_request(count: int) -> None:
     w = world(count, required=False)
     assert w.settle().verdict.standing is Readiness.READY
     assert w.lease is not None
     w.lease = lease_changes.set_voters(w.lease, "alone", (), 0)
     w.claims["orders-1"] = replace(w.claims["orders-1"], uid="new")
-    w.members["orders-1"] = BACK.incarnation
+    w.members["orders-1"] = REBOUND.incarnation
     for _ in range(3):
         plan = w.reconcile()
         w.tick()
@@ -232,21 +232,21 @@ def test_the_volume_of_who_led_alone_under_a_new_claim_leads_again_when_somebody
     assert "PVC orders-1, UID new" in plan.verdict.message
     assert "`matriarch promote orders orders-1 --force`" in plan.verdict.message
     epoch = w.lease.epoch
-    ask(w, f"orders-1@{epoch}")
+    request_takeover(w, f"orders-1@{epoch}")
     assert TakeOver("orders-1", epoch) in w.reconcile().actions
     w.reconcile()
     assert w.memory.switchover is not None
-    assert w.memory.switchover.state == "running", "the Lease names the lost volume still"
-    w.lease = lease_changes.force_takeover(w.lease, BACK, epoch + 1, AT, "n")
+    assert w.memory.switchover.state == "running", "the Lease still names the lost volume"
+    w.lease = lease_changes.force_takeover(w.lease, REBOUND, epoch + 1, AT, "n")
     assert w.settle().verdict.standing is Readiness.READY
     assert w.memory.switchover.state == "done"
-    ask(w, f"orders-1@{epoch + 1}")
+    request_takeover(w, f"orders-1@{epoch + 1}")
     assert not any(isinstance(a, TakeOver) for a in w.reconcile().actions)
     assert w.memory.switchover.message == "orders-1 is already the primary."
 
 
-def test_where_all_volumes_are_gone_nothing_is_made() -> None:
-    w = dead_end()
+def test_loss_of_all_volumes_is_reported_as_data_missing() -> None:
+    w = lost_primary()
     w.pods.clear()
     w.claims.clear()
     assert decide(w.facts(), w.now).verdict.reason == "DataMissing"
@@ -262,19 +262,21 @@ def test_where_all_volumes_are_gone_nothing_is_made() -> None:
         (AgentTimeout("any wording"), "running", None),
     ],
 )
-async def test_what_the_instance_answers_is_told(answer: Exception | None, state: str, event: str | None) -> None:
-    w = dead_end()
+async def test_agent_response_sets_the_state_and_the_event(
+    answer: Exception | None, state: str, event: str | None
+) -> None:
+    w = lost_primary()
     assert w.lease is not None
     w.tick()
-    ask(w, f"orders-2@{w.lease.epoch}")
-    told: list[str] = []
+    request_takeover(w, f"orders-2@{w.lease.epoch}")
+    events: list[str] = []
 
     async def take_over(*_: object) -> None:
         if answer is not None:
             raise answer
 
     async def record(_: object, reason: str, *__: object, **___: object) -> None:
-        told.append(reason)
+        events.append(reason)
 
     view = SimpleNamespace(
         blueprint=SimpleNamespace(namespace="prod", name="orders"),
@@ -286,4 +288,4 @@ async def test_what_the_instance_answers_is_told(answer: Exception | None, state
     env = SimpleNamespace(agents=SimpleNamespace(take_over=take_over), recorder=SimpleNamespace(record=record))
     memory, _ = await execute(decide(w.facts(), w.now), view, env)  # type: ignore[arg-type]  # stand-ins
     assert memory.switchover is not None
-    assert (memory.switchover.state, told) == (state, [event] if event else [])
+    assert (memory.switchover.state, events) == (state, [event] if event else [])

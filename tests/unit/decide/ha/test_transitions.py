@@ -1,4 +1,4 @@
-"""The replay of logs: every history that the protocol's own functions make is legal, and broken ones are not."""
+"""Replay of transition logs: histories produced by the protocol are legal, and corrupted ones are rejected."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ NAMES = ("a", "b", "c", "d")
 MEMBERS = tuple(Member(n, f"{i}{i}{i}") for i, n in enumerate(NAMES))
 
 
-class Herd:
+class Simulation:
     """Members that follow the protocol's rules in an order drawn at random, and log as agents do."""
 
     def __init__(self, seed: int) -> None:
@@ -48,16 +48,16 @@ class Herd:
         self.fenced = dict.fromkeys(MEMBERS, 0)
         self.role = dict.fromkeys(MEMBERS, "standby")
         self.role[MEMBERS[0]] = "primary"
-        self.noted = dict.fromkeys(MEMBERS, "none")
+        self.logged_role = dict.fromkeys(MEMBERS, "none")
         self.count = dict.fromkeys(MEMBERS, 0)
         self.logs: list[LoggedTransition] = []
         for member in MEMBERS:
-            self.note(member, "start")
+            self.log_event(member, "start")
 
-    def note(self, member: Member, event: str) -> None:
+    def log_event(self, member: Member, event: str) -> None:
         seen = LeaseSnapshot.of(self.known[member])
-        before = self.noted[member]
-        self.noted[member] = self.role[member]
+        before = self.logged_role[member]
+        self.logged_role[member] = self.role[member]
         self.count[member] = 1 if event == "start" else self.count[member] + 1
         self.logs.append(
             LoggedTransition(
@@ -88,17 +88,17 @@ class Herd:
     def see(self, member: Member) -> None:
         known, self.known[member], self.versions[member] = self.known[member], self.lease, self.version
         if known != self.lease:
-            # What it missed in between it can't tell apart: agents log such a jump too.
+            # A member cannot reconstruct the updates that it missed. Real agents log such a jump too.
             try:
                 event = lease_event(LeaseSnapshot.of(known), LeaseSnapshot.of(self.lease))
             except IllegalTransition:
                 event = "other"
-            self.note(member, event)
+            self.log_event(member, event)
 
     def promise(self, member: Member, epoch: int) -> None:
         if epoch > self.promised[member]:
             self.promised[member] = epoch
-            self.note(member, "promise")
+            self.log_event(member, "promise")
 
     def step(self) -> None:
         self.random.choice(
@@ -111,7 +111,7 @@ class Herd:
                 self.change,
                 self.restart,
                 self.attach,
-                self.hand,
+                self.switch_over,
             )
         )()
 
@@ -120,22 +120,22 @@ class Herd:
         self.see(member)
         if self.role[member] == "primary" and self.lease.holder != member:
             self.role[member] = "stopped"
-            self.note(member, "depose")
+            self.log_event(member, "depose")
         if self.role[member] == "stopped" and self.lease.holder != member:
             self.role[member] = "standby"
-            self.note(member, "start-standby")
+            self.log_event(member, "start-standby")
 
     def elect(self) -> None:
         lease = self.lease
-        able = [v for v in lease.voters if self.role[v] == "standby"]
+        standbys = [v for v in lease.voters if self.role[v] == "standby"]
         epoch = max(lease.epoch, *self.promised.values()) + 1
-        self.random.shuffle(able)
-        for voter in able[: self.random.randint(0, len(able))]:
+        self.random.shuffle(standbys)
+        for voter in standbys[: self.random.randint(0, len(standbys))]:
             self.promise(voter, epoch)
-        gave = [v for v in able if self.promised[v] == epoch]
-        if lease.mode == "alone" or len(gave) < lease.election_quorum or self.random.random() < 0.2:
+        promisers = [v for v in standbys if self.promised[v] == epoch]
+        if lease.mode == "alone" or len(promisers) < lease.election_quorum or self.random.random() < 0.2:
             return
-        winner = self.random.choice(gave)
+        winner = self.random.choice(promisers)
         self.swap(winner, lease_changes.taken_over(lease, winner, epoch, WalPosition(lease.claimed, 7), f"n{epoch}"))
 
     def reclaim(self) -> None:
@@ -153,13 +153,13 @@ class Herd:
             return
         if self.role[holder] == "standby" and lease.promoting is not None:
             self.role[holder] = "primary"
-            self.note(holder, "promote")
+            self.log_event(holder, "promote")
             claim = lease.promoting
             line = (*lease.lineage, Switch(claim.timeline, claim.parent, claim.lsn))
             self.swap(holder, lease_changes.history_recorded(lease, line))
         elif self.role[holder] == "stopped":
             self.role[holder] = "primary"
-            self.note(holder, "start-primary")
+            self.log_event(holder, "start-primary")
 
     def change(self) -> None:
         lease = self.lease
@@ -192,16 +192,16 @@ class Herd:
         member = self.random.choice(MEMBERS)
         if self.role[member] == "primary":
             self.role[member] = "stopped"
-        self.noted[member] = "none"
-        self.note(member, "start")
+        self.logged_role[member] = "none"
+        self.log_event(member, "start")
 
     def attach(self) -> None:
         member = self.random.choice(MEMBERS)
         lease = self.known[member]
         if self.role[member] == "standby" and lease.holder != member and self.promised[member] <= lease.epoch:
-            self.note(member, "attach")
+            self.log_event(member, "attach")
 
-    def hand(self) -> None:
+    def switch_over(self) -> None:
         lease = self.lease
         holder = self.lease.holder
         assert holder is not None
@@ -209,22 +209,22 @@ class Herd:
             return
         self.role[holder] = "stopped"
         self.fenced[holder] = lease.epoch
-        self.note(holder, "fence")
-        heir = self.random.choice(lease.voters)
-        self.swap(holder, lease_changes.set_switchover_target(lease, heir, CleanStop(lease.claimed, 7)))
-        if self.role[heir] == "standby" and self.random.random() < 0.7:
-            epoch = max(self.lease.epoch, self.promised[heir]) + 1
-            self.promise(heir, epoch)
+        self.log_event(holder, "fence")
+        target = self.random.choice(lease.voters)
+        self.swap(holder, lease_changes.set_switchover_target(lease, target, CleanStop(lease.claimed, 7)))
+        if self.role[target] == "standby" and self.random.random() < 0.7:
+            epoch = max(self.lease.epoch, self.promised[target]) + 1
+            self.promise(target, epoch)
             self.swap(
-                heir, lease_changes.complete_switchover(self.lease, epoch, WalPosition(self.lease.claimed, 7), "h")
+                target, lease_changes.complete_switchover(self.lease, epoch, WalPosition(self.lease.claimed, 7), "h")
             )
 
 
 def history(seed: int, steps: int = 60) -> list[LoggedTransition]:
-    herd = Herd(seed)
+    simulation = Simulation(seed)
     for _ in range(steps):
-        herd.step()
-    return herd.logs
+        simulation.step()
+    return simulation.logs
 
 
 def entries(lines: list[LoggedTransition]) -> list[Entry]:
@@ -233,21 +233,21 @@ def entries(lines: list[LoggedTransition]) -> list[Entry]:
 
 @settings(max_examples=150, deadline=None)
 @given(st.integers(0, 1 << 32))
-def test_what_the_protocol_does_is_legal(seed: int) -> None:
+def test_protocol_histories_are_legal(seed: int) -> None:
     assert replay(entries(history(seed))) == []
 
 
 def test_the_histories_show_every_event_but_the_rare_ones() -> None:
     shown = {line.event for seed in range(80) for line in history(seed)}
-    assert set(EVENTS) - shown <= {"bootstrap", "take-alone", "claim", "replace", "force", "other"} | OF_SITES
+    assert set(EVENTS) - shown <= {"bootstrap", "take-alone", "claim", "replace", "force", "other"} | SITE_EVENTS
 
 
-OF_SITES = {"attach-source", "designate", "line", "site-promote", "site-demote"}
+SITE_EVENTS = {"attach-source", "designate", "line", "site-promote", "site-demote"}
 FOLLOW = {"mode": "follow", "voters": (), "k": 0}
 
 
 def life_of_a_replica_cluster() -> list[LoggedTransition]:
-    """Designated, the source fails over, a failover within, promoted, demoted again."""
+    """Return the log of a designation, a source failover, a local failover, a promotion and a demotion."""
     b = {**FOLLOW, "holder": "b-2"}
     return [
         line("a-1", "start", 1, before="none", **FOLLOW),
@@ -271,17 +271,17 @@ def life_of_a_replica_cluster() -> list[LoggedTransition]:
 def test_the_life_of_a_replica_cluster_is_legal() -> None:
     lines = life_of_a_replica_cluster()
     assert replay(entries(lines)) == []
-    assert {x.event for x in lines} >= OF_SITES
+    assert {x.event for x in lines} >= SITE_EVENTS
 
 
 @given(st.integers(0, 1 << 32))
 @settings(max_examples=30, deadline=None)
-def test_a_line_is_read_as_it_was_written(seed: int) -> None:
+def test_log_line_survives_a_round_trip(seed: int) -> None:
     for line in history(seed, 20):
         assert parse(render(line)) == line
 
 
-def test_a_log_is_read_whatever_stands_before_the_line() -> None:
+def test_log_line_prefixes_are_ignored() -> None:
     lines = history(1, 20)
     log = [f"orders-1 2026-11-24 15:00:00,1 INFO {MARK}{render(line)}" for line in lines]
     assert [e.line for e in read("log", ["something else", f"{MARK}the Lease changed", *log])] == lines
@@ -296,7 +296,7 @@ def broken(lines: list[LoggedTransition], event: str, **values: object) -> list[
 
 
 def line(member: str, event: str, epoch: int, **more: object) -> LoggedTransition:
-    """A line of a herd of three: a-1 holds, b-2 and c-3 vote."""
+    """Return a log line of a cluster with holder a-1 and voters b-2 and c-3."""
     base = LoggedTransition(
         member, "standby", event, "standby", epoch, "a-1", "quorum", ("b-2", "c-3"), 1, 1, (), "", 0, 0, epoch * 10
     )
@@ -331,7 +331,7 @@ BROKEN: dict[str, tuple[list[LoggedTransition], str]] = {
         ],
         "1 of 2 voters promised epoch 2, 2 are needed",
     ),
-    "S' are those that answered": (
+    "new voters are only those that answered": (
         [line("c-3", "start", 1), line("c-3", "take", 2, **{**A_TAKE, "voters": ("c-3",)})],
         "not (S + old holder)",
     ),
@@ -372,28 +372,28 @@ BROKEN: dict[str, tuple[list[LoggedTransition], str]] = {
         "nobody but the designated primary",
     ),
     "a source for a cluster that leads": ([line("a-1", "attach-source", 1)], "nobody but the designated primary"),
-    "a promotion that another carries out": (
+    "a promotion by another member": (
         [
             line("a-1", "start", 1, **FOLLOW),
             line("b-2", "site-promote", 2, holder="b-2", claimed=9, **{**FOLLOW, "mode": "alone"}),
         ],
         "changes its holder",
     ),
-    "an event that nobody knows": ([line("b-2", "guess", 1)], "no event guess"),
+    "an unknown event": ([line("b-2", "guess", 1)], "no event guess"),
 }
 
 
 @pytest.mark.parametrize("name", BROKEN)
-def test_what_no_rule_allows_is_found(name: str) -> None:
-    lines, why = BROKEN[name]
+def test_illegal_history_is_detected(name: str) -> None:
+    lines, fragment = BROKEN[name]
     found = replay(entries(lines))
     assert found
-    assert why in found[0].why
+    assert fragment in found[0].why
 
 
 @settings(max_examples=60, deadline=None)
 @given(st.integers(0, 1 << 32), st.data())
-def test_a_promise_that_goes_back_is_found_in_any_history(seed: int, data: st.DataObject) -> None:
+def test_decreasing_promise_is_detected_in_any_history(seed: int, data: st.DataObject) -> None:
     lines = history(seed)
     at = data.draw(st.sampled_from([n for n, x in enumerate(lines) if x.promised] or [0]))
     if not lines[at].promised or not any(
@@ -406,8 +406,8 @@ def test_a_promise_that_goes_back_is_found_in_any_history(seed: int, data: st.Da
 
 @settings(max_examples=100, deadline=None)
 @given(st.integers(0, 1 << 32), st.data())
-def test_versions_that_begin_again_are_no_broken_rule(seed: int, data: st.DataObject) -> None:
-    """The API server's store goes back to a backup, and the Lease is written again from the members' copies."""
+def test_reset_resource_versions_are_not_a_violation(seed: int, data: st.DataObject) -> None:
+    """The API server's store is restored from a backup, and the Lease is recovered from the members' copies."""
     lines = history(seed)
     since = data.draw(st.sampled_from([x.version for x in lines]))
     restored = [replace(x, version=x.version + (0 if x.version > since else 1000)) for x in lines]
@@ -415,7 +415,7 @@ def test_versions_that_begin_again_are_no_broken_rule(seed: int, data: st.DataOb
 
 
 def unpromised(lines: list[LoggedTransition], epoch: int) -> list[LoggedTransition]:
-    """The same history, had nobody promised this epoch."""
+    """Return the same history without the promises for this epoch."""
     found = []
     promised = dict.fromkeys(map(str, MEMBERS), 0)
     count = dict.fromkeys(map(str, MEMBERS), 0)
@@ -431,22 +431,22 @@ def unpromised(lines: list[LoggedTransition], epoch: int) -> list[LoggedTransiti
 @settings(max_examples=60, deadline=None)
 @given(st.integers(0, 1 << 32))
 def test_a_takeover_without_promises_is_found(seed: int) -> None:
-    herd = Herd(seed)
+    simulation = Simulation(seed)
     for _ in range(60):
-        herd.step()
+        simulation.step()
     for member in MEMBERS:
-        herd.see(member)  # who never saw the takeover may have logged more
-    heirs = {x.revision + 1 for x in herd.logs if x.heir}  # they need no promises
-    takes = [x for x in herd.logs if x.event == "take" and x.member == x.holder and x.revision not in heirs]
+        simulation.see(member)  # otherwise the member's log could be incomplete
+    switchovers = {x.revision + 1 for x in simulation.logs if x.heir}  # switchovers need no promises
+    takes = [x for x in simulation.logs if x.event == "take" and x.member == x.holder and x.revision not in switchovers]
     if takes:
-        found = replay(entries(unpromised(herd.logs, takes[-1].epoch)))
+        found = replay(entries(unpromised(simulation.logs, takes[-1].epoch)))
         assert found  # illegal, or where a voter's agent restarted meanwhile, unknown
 
 
 @settings(max_examples=300, deadline=None)
 @given(st.integers(0, 1 << 32), st.data())
-def test_lines_that_are_lost_are_no_broken_rule(seed: int, data: st.DataObject) -> None:
-    """Of each member some stretches are lost; the first line of a process goes with all that was before it."""
+def test_lost_log_lines_are_not_a_violation(seed: int, data: st.DataObject) -> None:
+    """Each member loses a range of lines. If that includes a process's first line, all earlier lines are lost too."""
     lines = history(seed)
     for member in map(str, MEMBERS):
         own = [n for n, x in enumerate(lines) if x.member == member]
@@ -458,7 +458,7 @@ def test_lines_that_are_lost_are_no_broken_rule(seed: int, data: st.DataObject) 
     assert [f for f in replay(entries(lines)) if not f.missing] == []
 
 
-def test_what_is_missing_is_said() -> None:
+def test_gaps_in_the_logs_are_reported() -> None:
     took = {**A_TAKE, "revision": 5}
     lines = [
         line("b-2", "start", 1, before="none", revision=4, count=1),

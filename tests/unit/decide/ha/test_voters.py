@@ -1,4 +1,4 @@
-"""Changes of the voters: what users expect, and that acknowledging and electing sets always meet."""
+"""Voter changes: the expected change in each situation, and that commit and election quorums always intersect."""
 
 from __future__ import annotations
 
@@ -44,11 +44,11 @@ def stream(*members: Member, lag: int = 0) -> list[Stream]:
 
 
 ALONE = state("alone", (), 0)
-ASYNC_WISH = DesiredQuorum(NAMES[:3], 0, required=False, asynchronous=True)
+DESIRED_ASYNC = DesiredQuorum(NAMES[:3], 0, required=False, asynchronous=True)
 
 
 @pytest.mark.parametrize(
-    ("lease", "wish", "streams", "away", "kind", "voters"),
+    ("lease", "desired", "streams", "absent_for", "kind", "voters"),
     [
         pytest.param(
             ALONE, DesiredQuorum(NAMES[:1], 0, True), stream(B), {}, None, (), id="a single instance has no voters"
@@ -57,9 +57,9 @@ ASYNC_WISH = DesiredQuorum(NAMES[:3], 0, required=False, asynchronous=True)
         pytest.param(ALONE, DesiredQuorum(NAMES[:5], 2, True), stream(B), {}, None, (), id="k 2 waits for two"),
         pytest.param(ALONE, THREE, stream(B, lag=SEGMENT_SIZE), {}, None, (), id="not while it is far behind"),
         pytest.param(state(voters=(B,)), THREE, stream(B, C), {}, "add", (B, C), id="the next standby joins"),
-        pytest.param(state(), THREE, stream(B, C), {}, None, (), id="all is well"),
-        pytest.param(state(), THREE, stream(B), {C: REMOVE_AFTER - 1}, None, (), id="away for a moment"),
-        pytest.param(state(), THREE, stream(B), {C: REMOVE_AFTER}, "remove", (B,), id="away for long"),
+        pytest.param(state(), THREE, stream(B, C), {}, None, (), id="no change needed"),
+        pytest.param(state(), THREE, stream(B), {C: REMOVE_AFTER - 1}, None, (), id="briefly unavailable"),
+        pytest.param(state(), THREE, stream(B), {C: REMOVE_AFTER}, "remove", (B,), id="unavailable for too long"),
         pytest.param(state(voters=(B,)), THREE, [], {B: REMOVE_AFTER}, None, (), id="the last voter stays: required"),
         pytest.param(
             state(voters=(B,)),
@@ -68,10 +68,16 @@ ASYNC_WISH = DesiredQuorum(NAMES[:3], 0, required=False, asynchronous=True)
             {B: DEGRADE_AFTER},
             "to-alone",
             (),
-            id="preferred goes on",
+            id="preferred continues alone",
         ),
         pytest.param(
-            state(k=2), TWO_OF_THREE, stream(C), {B: DEGRADE_AFTER}, "lower-k", (B, C), id="preferred: one is there"
+            state(k=2),
+            TWO_OF_THREE,
+            stream(C),
+            {B: DEGRADE_AFTER},
+            "lower-k",
+            (B, C),
+            id="preferred: one voter streams",
         ),
         pytest.param(
             state(k=2),
@@ -80,7 +86,7 @@ ASYNC_WISH = DesiredQuorum(NAMES[:3], 0, required=False, asynchronous=True)
             {B: DEGRADE_AFTER, C: DEGRADE_AFTER - 1},
             None,
             (),
-            id="preferred: the other has its time, too",
+            id="preferred: the other voter is within its grace period",
         ),
         pytest.param(
             state(k=2),
@@ -89,16 +95,16 @@ ASYNC_WISH = DesiredQuorum(NAMES[:3], 0, required=False, asynchronous=True)
             {B: DEGRADE_AFTER, C: DEGRADE_AFTER},
             "to-alone",
             (),
-            id="preferred: nobody is there",
+            id="preferred: no voter streams",
         ),
         pytest.param(state(k=1), TWO_OF_THREE, stream(B, C), {}, "raise-k", (B, C), id="preferred: both are back"),
         pytest.param(ALONE, TWO_OF_THREE, stream(B), {}, "to-quorum", (B,), id="preferred: the first is enough"),
-        pytest.param(ALONE, TWO_OF_THREE, [], {}, None, (), id="preferred: alone while nobody streams"),
+        pytest.param(ALONE, TWO_OF_THREE, [], {}, None, (), id="preferred: alone while no replica streams"),
         pytest.param(
             state("async", (B, C), 0), TWO_OF_THREE, stream(B), {}, "to-quorum", (B,), id="preferred: also from async"
         ),
         pytest.param(
-            state(), THREE, stream(B, Member("orders-3", "new")), {C: 1}, "remove", (B,), id="its volume is another"
+            state(), THREE, stream(B, Member("orders-3", "new")), {C: 1}, "remove", (B,), id="voter has a new volume"
         ),
         pytest.param(
             state(voters=(C,)),
@@ -107,7 +113,7 @@ ASYNC_WISH = DesiredQuorum(NAMES[:3], 0, required=False, asynchronous=True)
             {C: 1},
             "add",
             (C, Member("orders-3", "new")),
-            id="the only voter came back anew: added before the old one goes",
+            id="only voter was re-cloned: added before the old incarnation is removed",
         ),
         pytest.param(state(leaving=("orders-3",)), THREE, stream(B, C), {}, "remove", (B,), id="leaving"),
         pytest.param(
@@ -117,7 +123,7 @@ ASYNC_WISH = DesiredQuorum(NAMES[:3], 0, required=False, asynchronous=True)
             {B: REMOVE_AFTER},
             "remove",
             (C,),
-            id="the one that leaves has to stay: the one that is away goes",
+            id="unavailable voter is removed instead of the leaving one",
         ),
         pytest.param(state(), DesiredQuorum(NAMES[:1], 0, True), stream(B, C), {}, "to-alone", (), id="scaled to one"),
         pytest.param(
@@ -136,7 +142,7 @@ ASYNC_WISH = DesiredQuorum(NAMES[:3], 0, required=False, asynchronous=True)
             {},
             None,
             (),
-            id="it goes when it has handed over",
+            id="last voter stays until the switchover",
         ),
         pytest.param(
             ALONE,
@@ -145,7 +151,7 @@ ASYNC_WISH = DesiredQuorum(NAMES[:3], 0, required=False, asynchronous=True)
             {},
             "to-quorum",
             (B,),
-            id="alone already: somebody has to vote",
+            id="already alone: the switchover needs a voter",
         ),
         pytest.param(
             state(voters=(B, C, D), k=1),
@@ -165,18 +171,28 @@ ASYNC_WISH = DesiredQuorum(NAMES[:3], 0, required=False, asynchronous=True)
             (B, C, D),
             id="lower k",
         ),
-        pytest.param(ALONE, ASYNC_WISH, stream(B), {}, "to-async", (B,), id="async: the first replica"),
-        pytest.param(ALONE, ASYNC_WISH, [], {}, None, (), id="async: nobody is there"),
-        pytest.param(state(), ASYNC_WISH, stream(B, C), {}, "to-async", (B, C), id="from quorum to async"),
-        pytest.param(state(), ASYNC_WISH, [], {}, "to-async", (B, C), id="also when it is what lets writes go on"),
-        pytest.param(state("async", (B,), 0), ASYNC_WISH, stream(B, C), {}, "candidates", (B, C), id="one more"),
+        pytest.param(ALONE, DESIRED_ASYNC, stream(B), {}, "to-async", (B,), id="async: the first replica"),
+        pytest.param(ALONE, DESIRED_ASYNC, [], {}, None, (), id="async: no replica streams"),
+        pytest.param(state(), DESIRED_ASYNC, stream(B, C), {}, "to-async", (B, C), id="from quorum to async"),
+        pytest.param(state(), DESIRED_ASYNC, [], {}, "to-async", (B, C), id="to async to unblock writes"),
         pytest.param(
-            state("async", (B, C), 0), ASYNC_WISH, stream(B), {C: REMOVE_AFTER}, "candidates", (B,), id="away for long"
+            state("async", (B,), 0), DESIRED_ASYNC, stream(B, C), {}, "candidates", (B, C), id="async: candidate added"
         ),
-        pytest.param(state("async", (B,), 0), ASYNC_WISH, [], {B: REMOVE_AFTER}, None, (), id="the last one stays"),
         pytest.param(
             state("async", (B, C), 0),
-            ASYNC_WISH,
+            DESIRED_ASYNC,
+            stream(B),
+            {C: REMOVE_AFTER},
+            "candidates",
+            (B,),
+            id="async: unavailable for too long",
+        ),
+        pytest.param(
+            state("async", (B,), 0), DESIRED_ASYNC, [], {B: REMOVE_AFTER}, None, (), id="async: last candidate stays"
+        ),
+        pytest.param(
+            state("async", (B, C), 0),
+            DESIRED_ASYNC,
             [*stream(B), *stream(C, lag=MAX_ASYNC_LAG + 1)],
             {},
             "candidates",
@@ -185,15 +201,15 @@ ASYNC_WISH = DesiredQuorum(NAMES[:3], 0, required=False, asynchronous=True)
         ),
         pytest.param(
             state("async", (B,), 0),
-            ASYNC_WISH,
+            DESIRED_ASYNC,
             [*stream(B), *stream(C, lag=MAX_ASYNC_LAG)],
             {},
             None,
             (),
-            id="edge",
+            id="lag at the limit",
         ),
         pytest.param(state("async", (B, C), 0), THREE, stream(B, C), {}, "to-quorum", (B, C), id="back to quorum"),
-        pytest.param(state("async", (B, C), 0), THREE, [], {}, None, (), id="not before enough stream"),
+        pytest.param(state("async", (B, C), 0), THREE, [], {}, None, (), id="no quorum until enough replicas stream"),
         pytest.param(
             state("async", (B,), 0),
             DesiredQuorum(NAMES[:1], 0, False),
@@ -210,11 +226,11 @@ ASYNC_WISH = DesiredQuorum(NAMES[:3], 0, required=False, asynchronous=True)
             {},
             "to-alone",
             (),
-            id="async: nobody else is wanted",
+            id="async: no replica is desired",
         ),
         pytest.param(
             state("async", (B, C), 0),
-            replace(ASYNC_WISH, instances=NAMES[:2]),
+            replace(DESIRED_ASYNC, instances=NAMES[:2]),
             stream(C),
             {B: REMOVE_AFTER},
             None,
@@ -223,7 +239,7 @@ ASYNC_WISH = DesiredQuorum(NAMES[:3], 0, required=False, asynchronous=True)
         ),
         pytest.param(
             state(),
-            replace(ASYNC_WISH, instances=NAMES[:2]),
+            replace(DESIRED_ASYNC, instances=NAMES[:2]),
             stream(C),
             {B: REMOVE_AFTER},
             "to-async",
@@ -232,38 +248,38 @@ ASYNC_WISH = DesiredQuorum(NAMES[:3], 0, required=False, asynchronous=True)
         ),
         pytest.param(
             state("async", (C,), 0),
-            replace(ASYNC_WISH, instances=NAMES[:2]),
+            replace(DESIRED_ASYNC, instances=NAMES[:2]),
             stream(C),
             {},
             None,
             (),
-            id="async: also as the only candidate",
+            id="async: leaving replica stays as the only candidate",
         ),
         pytest.param(
             state("async", (C,), 0),
-            replace(ASYNC_WISH, instances=NAMES[:2]),
+            replace(DESIRED_ASYNC, instances=NAMES[:2]),
             stream(B, C),
             {},
             "candidates",
             (B, C),
-            id="async: until another one is back",
+            id="async: returning replica is added first",
         ),
         pytest.param(
             state("async", (B, C), 0),
-            replace(ASYNC_WISH, instances=NAMES[:2]),
+            replace(DESIRED_ASYNC, instances=NAMES[:2]),
             stream(B, C),
             {},
             "candidates",
             (B,),
-            id="async: then it goes",
+            id="async: leaving replica is removed afterwards",
         ),
     ],
 )
 def test_next_change(
-    lease: LeaseState, wish: DesiredQuorum, streams: list[Stream], away: dict[Member, int], kind: str | None,
+    lease: LeaseState, desired: DesiredQuorum, streams: list[Stream], absent_for: dict[Member, int], kind: str | None,
     voters: tuple[Member, ...],
 ) -> None:  # fmt: skip
-    change = next_change(lease, wish, streams, away)
+    change = next_change(lease, desired, streams, absent_for)
     assert (change.kind if change else None) == kind
     if change:
         assert change.voters == voters
@@ -271,16 +287,16 @@ def test_next_change(
 
 def test_names_are_never_empty_before_the_first_client_of_a_required_cluster() -> None:
     assert standby_names(ALONE, THREE) == "ANY 1 (nobody)"
-    assert standby_names(state("alone", (), 0, opened=True), THREE) == ""  # it grows from one instance, with clients
+    assert standby_names(state("alone", (), 0, opened=True), THREE) == ""  # scaled up from one serving instance
     assert standby_names(ALONE, DesiredQuorum(NAMES[:2], 1, required=False)) == ""
     assert standby_names(state(), THREE) == f'ANY 1 ("{B}", "{C}")'
 
 
 def test_names_are_empty_in_mode_async_on_the_holder_alone() -> None:
     asynchronous = state("async", (B, C), 0)
-    assert standby_names(asynchronous, THREE) == "", "also while the spec asks for quorum: the Lease counts (I7)"
-    assert standby_names(state(), ASYNC_WISH) == f'ANY 1 ("{B}", "{C}")'
-    assert names_if_elected(asynchronous, B) == UNSATISFIABLE, "a Lease of quorum may come before the election"
+    assert standby_names(asynchronous, THREE) == "", "the Lease decides, even if the spec requests quorum (I7)"
+    assert standby_names(state(), DESIRED_ASYNC) == f'ANY 1 ("{B}", "{C}")'
+    assert names_if_elected(asynchronous, B) == UNSATISFIABLE, "the mode may change to quorum before the election"
     assert names_if_elected(state(), B) == f'ANY 1 ("{A}", "{C}")'
 
 
@@ -295,7 +311,7 @@ def electing(lease: LeaseState) -> list[frozenset[Member]]:
 
 
 def check(lease: LeaseState, postgres: tuple[tuple[Member, ...], int]) -> None:
-    """I2 for commits from now on, and I7: what PostgreSQL asks for is never less than what the Lease counts on."""
+    """Check I2 for future commits, and I7: PostgreSQL never requires less than the Lease assumes."""
     for acked in acknowledging(A, *postgres):
         for chosen in electing(lease):
             assert acked & chosen, (lease, postgres)
@@ -309,19 +325,19 @@ subsets = st.lists(st.sampled_from(M[1:]), unique=True).map(lambda ms: tuple(sor
     subsets.filter(bool), st.integers(1, 3),
     st.lists(st.tuples(subsets, subsets, st.integers(0, 3), st.booleans(), st.integers(0, 4)), max_size=8),
 )  # fmt: skip
-def test_at_every_step_of_every_change_acknowledging_and_electing_sets_meet(
+def test_commit_and_election_quorums_intersect_at_every_step_of_every_change(
     voters: tuple[Member, ...], k: int, rounds: list[tuple[tuple[Member, ...], tuple[Member, ...], int, bool, int]]
 ) -> None:
-    """Each change may break off after any of its steps; the next round then goes on from what is there."""
+    """A change may be interrupted after any step. The next round continues from the resulting state."""
     lease = state(voters=voters, k=min(k, len(voters)))
     postgres = (lease.voters, lease.k)
     for streaming, wanted, number, required, broken_after in rounds:
-        wish = DesiredQuorum((A.instance, *(m.instance for m in wanted)), min(number, len(wanted)), required)
-        away = {v: REMOVE_AFTER for v in lease.voters if v not in streaming}
+        desired = DesiredQuorum((A.instance, *(m.instance for m in wanted)), min(number, len(wanted)), required)
+        absent_for = {v: REMOVE_AFTER for v in lease.voters if v not in streaming}
         if postgres != (lease.voters, lease.k):
-            postgres = (lease.voters, lease.k)  # the holder names what the Lease says before it asks for a change
+            postgres = (lease.voters, lease.k)  # the primary first aligns PostgreSQL with the Lease
             check(lease, postgres)
-        change = next_change(lease, wish, stream(*streaming), away)
+        change = next_change(lease, desired, stream(*streaming), absent_for)
         if change is None:
             continue
         for i, step in enumerate(STEPS[change.kind]):
@@ -337,22 +353,22 @@ def test_at_every_step_of_every_change_acknowledging_and_electing_sets_meet(
 
 
 def test_a_delayed_replica_never_votes() -> None:
-    wish = DesiredQuorum(NAMES[:3], 1, True, nonvoting=(C.instance,))
-    change = next_change(state(voters=(B,)), wish, stream(B, C), {})
+    desired = DesiredQuorum(NAMES[:3], 1, True, nonvoting=(C.instance,))
+    change = next_change(state(voters=(B,)), desired, stream(B, C), {})
     assert change is None, "it is not added"
-    change = next_change(state(voters=(B, C)), wish, stream(B, C), {})
+    change = next_change(state(voters=(B, C)), desired, stream(B, C), {})
     assert change is not None
     assert (change.kind, change.voters) == ("remove", (B,))
-    change = next_change(ALONE, wish, stream(C), {})
-    assert change is None, "alone stays alone with nobody else"
+    change = next_change(ALONE, desired, stream(C), {})
+    assert change is None, "the mode stays alone without another replica"
 
 
-def test_preferred_waits_for_as_many_as_are_there_and_for_all_when_they_are_back() -> None:
-    """A drained primary handed over to A: B is away for a minute, and C streams."""
+def test_preferred_lowers_k_during_an_outage_and_restores_it_afterwards() -> None:
+    """After a drain caused a switchover to A, B is unavailable for a minute and C streams."""
     lease = state(k=2)
     seen = []
-    for streaming, away in (((C,), DEGRADE_AFTER), ((C,), REMOVE_AFTER), ((B, C), 0), ((B, C), 0), ((B, C), 0)):
-        change = next_change(lease, TWO_OF_THREE, stream(*streaming), {B: away})
+    for streaming, absent_for in (((C,), DEGRADE_AFTER), ((C,), REMOVE_AFTER), ((B, C), 0), ((B, C), 0), ((B, C), 0)):
+        change = next_change(lease, TWO_OF_THREE, stream(*streaming), {B: absent_for})
         if change is not None:
             lease = set_voters(lease, change.mode, change.voters, change.k)
             seen.append(change.kind)
@@ -360,12 +376,12 @@ def test_preferred_waits_for_as_many_as_are_there_and_for_all_when_they_are_back
     assert (lease.voters, lease.k) == ((B, C), 2)
 
 
-def test_preferred_counts_on_each_replica_that_comes() -> None:
+def test_preferred_raises_k_as_each_replica_joins() -> None:
     lease = ALONE
-    wish = DesiredQuorum(NAMES[:4], 3, required=False)
+    desired = DesiredQuorum(NAMES[:4], 3, required=False)
     seen = []
     for streaming in ((B,), (B,), (B, C), (B, C), (B, C), (B, C, D), (B, C, D), (B, C, D)):
-        change = next_change(lease, wish, stream(*streaming), {})
+        change = next_change(lease, desired, stream(*streaming), {})
         if change is not None:
             lease = set_voters(lease, change.mode, change.voters, change.k)
             seen.append((change.kind, change.k))
@@ -381,21 +397,21 @@ def test_a_change_never_leaves_fewer_voters_than_k() -> None:
 
 
 def weakest(lease: LeaseState) -> tuple[bool, bool]:
-    """What an election that starts from this Lease waits for: peer leases of its voters, renewals."""
+    """Return whether an election from this Lease waits for the voters' peer leases, and for renewals."""
     return lease.mode == "quorum", lease.mode == "async"
 
 
 @given(
     st.sampled_from([("alone", (), 0), ("quorum", (B, C), 1), ("async", (B, C), 0)]),
-    st.sampled_from([ASYNC_WISH, THREE, DesiredQuorum(NAMES[:1], 0, False)]),
+    st.sampled_from([DESIRED_ASYNC, THREE, DesiredQuorum(NAMES[:1], 0, False)]),
     st.booleans(),
 )
 def test_while_the_mode_changes_the_holder_obeys_the_rules_of_both(
-    before: tuple[Mode, tuple[Member, ...], int], wish: DesiredQuorum, landed: bool
+    before: tuple[Mode, tuple[Member, ...], int], desired: DesiredQuorum, landed: bool
 ) -> None:
-    """The write of the new Lease may land at any time after the first step, whatever the holder knows of it."""
+    """The new Lease may be written at any time after the first step, even without the primary's knowledge."""
     lease = state(*before)
-    change = next_change(lease, wish, stream(B, C), {})
+    change = next_change(lease, desired, stream(B, C), {})
     if change is None:
         return
     guard = guard_during(lease, change) or guard_of(lease)
@@ -404,16 +420,16 @@ def test_while_the_mode_changes_the_holder_obeys_the_rules_of_both(
     if by_renewals:
         assert guard is not None
         assert guard.by_lease
-    if by_peers and lease.mode != "alone":  # from alone nobody was let in under another rule
+    if by_peers and lease.mode != "alone":  # when leaving mode alone, no client was admitted under another rule
         assert guard is not None
         assert guard.k >= known.k
         assert set(guard.voters) <= set(known.voters)
 
 
-def test_what_a_change_of_the_mode_waits_out_is_the_longer_rule() -> None:
+def test_mode_change_waits_for_the_longer_fence_and_orders_its_steps_safely() -> None:
     assert ASYNC_FENCE > T_FENCE
     change = next_change(state("async", (B, C), 0), THREE, stream(B, C), {})
     assert change is not None
     assert STEPS[change.kind][0] == "probe"
-    assert STEPS[change.kind][-1] == "lease", "PostgreSQL waits before the Lease counts on it"
-    assert STEPS["to-async"][0] == "lease", "the Lease says so before anything is acknowledged by less"
+    assert STEPS[change.kind][-1] == "lease", "PostgreSQL must wait for replicas before the Lease assumes it"
+    assert STEPS["to-async"][0] == "lease", "the Lease must change before commits wait for fewer replicas"

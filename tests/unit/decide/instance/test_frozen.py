@@ -1,4 +1,4 @@
-"""A standby whose PostgreSQL takes no connections: when that is said, who is spared, and what follows from it."""
+"""Detection of a frozen standby, whose PostgreSQL accepts no connections, and its effect on routing and failover."""
 
 from __future__ import annotations
 
@@ -22,86 +22,88 @@ from tests.unit.agent.primary.peer_fakes import ADDRESSES, _Peers, _sender, _tol
 from tests.unit.support.agent_fakes import FakeInstance, FakeServer
 from tests.unit.support.herd import A, B, C
 
-Turns = tuple[int, int] | None
+ContextSwitches = tuple[int, int] | None
 
 
 class Postmaster(FakeServer):
-    """`ran` says at each instant (ns) how often it had run, with its pid."""
+    """A fake postmaster. `ran` maps a time in nanoseconds to its PID and number of context switches."""
 
-    def __init__(self, ran: Callable[[int], Turns], *, listens: bool = True) -> None:
+    def __init__(self, ran: Callable[[int], ContextSwitches], *, listens: bool = True) -> None:
         self.now = 0
-        self.knocks = 0
+        self.probes = 0
         self._ran = ran
         self._listens = listens
 
-    def context_switches(self) -> Turns:
+    def context_switches(self) -> ContextSwitches:
         return self._ran(self.now)
 
     def probe_postmaster(self) -> bool:
-        self.knocks += self._listens
+        self.probes += self._listens
         return self._listens
 
-    def looks(self, seconds: int, *, every: float = 0.5, role: str = "standby") -> list[int]:
-        """Each answer that is another than the one before."""
-        said, knocks = [0], ConnectionProbe(FakeInstance(server=self, server_role=role))  # type: ignore[arg-type]
+    def poll_for(self, seconds: int, *, every: float = 0.5, role: str = "standby") -> list[int]:
+        """Poll for the given time and return each result at which the frozen state changed."""
+        results, probe = [0], ConnectionProbe(FakeInstance(server=self, server_role=role))  # type: ignore[arg-type]
         while self.now < seconds * SECOND:
             self.now += int(every * SECOND)
-            if bool(since := knocks.poll(self.now)) != bool(said[-1]):
-                said.append(since)
-        return said
+            if bool(since := probe.poll(self.now)) != bool(results[-1]):
+                results.append(since)
+        return results
 
 
 STOPPED = 62 * SECOND
-AGAIN = 100 * SECOND
+RESUMED = 100 * SECOND
 
 
-def stopped(now: int) -> Turns:
-    """It runs but for that time, and whenever somebody knocks."""
-    return (7, STOPPED if STOPPED <= now < AGAIN else now)
+def stopped(now: int) -> ContextSwitches:
+    """Model a postmaster that runs on every probe, except between STOPPED and RESUMED."""
+    return (7, STOPPED if STOPPED <= now < RESUMED else now)
 
 
-def test_one_that_stands_still_is_known_within_seconds_and_until_it_goes_on() -> None:
-    _, since, well = Postmaster(stopped).looks(200)
+def test_frozen_postmaster_is_detected_within_seconds_and_cleared_on_resume() -> None:
+    _, since, after_resume = Postmaster(stopped).poll_for(200)
     assert STOPPED <= since <= STOPPED + PROBE_EVERY
-    assert well == 0
+    assert after_resume == 0
 
 
 @pytest.mark.parametrize(
     ("ran", "every"),
     [
-        pytest.param(lambda now: (7, now), 0.5, id="it runs: whoever waits behind it, for a lock or a place"),
-        pytest.param(lambda now: (7, now // (4 * SECOND)), 0.5, id="it hardly ever does"),
-        pytest.param(lambda _: None, 0.5, id="it waits for a processor, or nobody counts"),
-        pytest.param(lambda now: (7, now), 30.0, id="the agent does not get its turns either"),
-        pytest.param(lambda now: (now // (4 * SECOND), 1), 0.5, id="it is another each time"),
+        pytest.param(lambda now: (7, now), 0.5, id="running, even if clients wait for locks or slots"),
+        pytest.param(lambda now: (7, now // (4 * SECOND)), 0.5, id="rarely scheduled"),
+        pytest.param(lambda _: None, 0.5, id="waiting for CPU, or no counter available"),
+        pytest.param(lambda now: (7, now), 30.0, id="agent is starved too"),
+        pytest.param(lambda now: (now // (4 * SECOND), 1), 0.5, id="PID keeps changing"),
     ],
 )
-def test_nobody_else_is(ran: Callable[[int], Turns], every: float) -> None:
-    assert Postmaster(ran).looks(600, every=every) == [0]
+def test_slow_or_restarting_postmaster_is_not_frozen(ran: Callable[[int], ContextSwitches], every: float) -> None:
+    assert Postmaster(ran).poll_for(600, every=every) == [0]
 
 
-def test_nor_one_that_sleeps_since_nobody_knocks() -> None:
+def test_unprobed_idle_postmaster_is_not_frozen() -> None:
     idle = Postmaster(lambda _: (7, 1), listens=False)
-    assert idle.looks(600) == [0]
-    assert Postmaster(lambda _: (7, 1)).looks(600, role="primary") == [0]
+    assert idle.poll_for(600) == [0]
+    assert Postmaster(lambda _: (7, 1)).poll_for(600, role="primary") == [0]
 
 
-def test_a_machine_that_stood_still_says_nothing() -> None:
-    """Between two looks of an agent that was paused as well."""
+def test_paused_machine_is_not_reported_as_frozen() -> None:
+    """The agent was paused too, between two polls."""
     paused = Postmaster(lambda now: (7, 1 if now < 1000 * SECOND else now))
-    knocks = ConnectionProbe(FakeInstance(server=paused, server_role="standby"))  # type: ignore[arg-type]
+    probe = ConnectionProbe(FakeInstance(server=paused, server_role="standby"))  # type: ignore[arg-type]
     for at in (10, 10.5, 999.9, 1000.4):
         paused.now = int(at * SECOND)
-        assert knocks.poll(paused.now) == 0
+        assert probe.poll(paused.now) == 0
 
 
-def test_it_costs_one_connection_in_five_seconds() -> None:
+def test_probe_opens_at_most_one_connection_per_five_seconds() -> None:
     healthy = Postmaster(lambda now: (7, now))
-    healthy.looks(600)
-    assert healthy.knocks <= 120
+    healthy.poll_for(600)
+    assert healthy.probes <= 120
 
 
-async def test_readers_are_led_elsewhere_until_it_says_otherwise(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_frozen_replica_gets_no_reads_until_the_report_is_cleared_or_expires(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     now = 1000 * SECOND
     for module in (instance, upstream):
         monkeypatch.setattr(module, "boottime", lambda: now)
@@ -128,25 +130,28 @@ async def test_readers_are_led_elsewhere_until_it_says_otherwise(monkeypatch: py
     streams = (_sender("orders-2"), _sender("orders-3"))
     await _told(readers, *streams)
     assert readers.readable(streams) == {"orders-2", "orders-3"}
-    for ends in ("it says so", "it is silent"):
+    for cleared_by in ("new report", "expiry"):
         await upstream.report_upstream(holder, "orders-2", frozen=True)
         assert readers.readable(streams) == {"orders-3"}
-        if ends == "it says so":
+        if cleared_by == "new report":
             await upstream.report_upstream(holder, "orders-2")
         else:
             now += BELIEVED_FOR
         assert readers.readable(streams) == {"orders-2", "orders-3"}
 
 
-async def test_it_is_no_heir() -> None:
+async def test_frozen_replica_is_refused_as_switchover_target() -> None:
     with pytest.raises(Refused, match="orders-2 does not accept connections"):
         await demotion.check_switchover_target(primary([sender(END)], frozen=["orders-2"]), "orders-2")
 
 
 @pytest.mark.parametrize("more", [0, 8])
-async def test_it_is_elected_neither(monkeypatch: pytest.MonkeyPatch, more: int) -> None:
-    """It votes, for its WAL is whole. Where it alone has the newest, the Lease stays with the old holder until
-    PostgreSQL was started again: that one may be back before."""
+async def test_frozen_replica_is_not_elected(monkeypatch: pytest.MonkeyPatch, more: int) -> None:
+    """A frozen replica still votes, because its WAL is intact.
+
+    If it alone has the newest WAL, the Lease keeps its holder until the replica's PostgreSQL has restarted, because
+    the old primary may return first.
+    """
     herd = herd_of(monkeypatch, b=0, more=more)
     herd.b.standby.frozen_since = 1
     if more:
@@ -164,9 +169,9 @@ async def test_it_is_elected_neither(monkeypatch: pytest.MonkeyPatch, more: int)
         assert herd.api.state.holder == C
 
 
-@pytest.mark.parametrize("away", [True, False])
-async def test_while_the_api_server_refuses_the_holder_a_new_pod_says_itself_where_it_is(away: bool) -> None:
-    """Else the holder would end its stream, and hear of no commit."""
+@pytest.mark.parametrize("api_unavailable", [True, False])
+async def test_primary_trusts_a_reported_pod_address_only_while_the_api_is_unavailable(api_unavailable: bool) -> None:
+    """Otherwise the primary would terminate the new Pod's stream and receive no commit acknowledgements."""
     nothing = AsyncMock(return_value=[])
     holder: Any = FakeInstance(
         addresses={"orders-2": "10.0.0.2"},
@@ -174,11 +179,11 @@ async def test_while_the_api_server_refuses_the_holder_a_new_pod_says_itself_whe
         lease=SimpleNamespace(voters=()),
         is_upstream=True,
         postgres=PostgresState(status=None),
-        leases=SimpleNamespace(api_unavailable=away),
+        leases=SimpleNamespace(api_unavailable=api_unavailable),
         volume=VolumeState(),
         server=FakeServer(
             member_slots=nothing, replication=nothing, oldest_wal_lsn=AsyncMock(return_value=0), has_tablespaces=nothing
         ),
     )
     await upstream.report_upstream(holder, "orders-2", address="10.0.0.22")
-    assert holder.addresses == {"orders-2": "10.0.0.22" if away else "10.0.0.2"}
+    assert holder.addresses == {"orders-2": "10.0.0.22" if api_unavailable else "10.0.0.2"}

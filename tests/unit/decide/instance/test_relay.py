@@ -1,4 +1,4 @@
-"""From whom a cascading replica streams, look by look."""
+"""How a cascading replica chooses its upstream on each poll."""
 
 from __future__ import annotations
 
@@ -28,147 +28,158 @@ from matriarch.postgres.lsn import SEGMENT_SIZE
 A, B, C = (Member(f"orders-{i}", f"{i}" * 12) for i in (1, 2, 3))
 LEASE = LeaseState(epoch=5, holder=A, bootstrap="orders-1", mode="quorum", voters=(B, C), k=1)
 LSN = 10 * SEGMENT_SIZE
-WELL = RelayStatus(B, 5, "orders-1", LSN)
+HEALTHY = RelayStatus(B, 5, "orders-1", LSN)
 START = 1000 * SECOND
-LOOK = RelayObservation(START, LEASE, WELL, LSN)
+OBSERVED = RelayObservation(START, LEASE, HEALTHY, LSN)
 BY_RELAY = RelayState(A, relay=B, seen=B, since=START)
 
 
-def walk(way: RelayState, look: RelayObservation, seconds: int) -> RelayState:
-    """A look a second."""
+def poll_for(state: RelayState, observation: RelayObservation, seconds: int) -> RelayState:
+    """Update the state once per second with the same observation."""
     for second in range(seconds + 1):
-        way = update_relay_state(way, replace(look, now=look.now + second * SECOND))
-    return way
+        state = update_relay_state(state, replace(observation, now=observation.now + second * SECOND))
+    return state
 
 
-def test_it_begins_at_the_primary_and_goes_to_a_relay_that_is_well_for_a_while() -> None:
+def test_replica_starts_on_primary_and_moves_to_relay_that_stays_healthy() -> None:
     patience = WELL_FOR // SECOND
-    assert walk(RelayState(), LOOK, patience - 1).relay is None
-    assert walk(RelayState(), LOOK, patience).relay == B
+    assert poll_for(RelayState(), OBSERVED, patience - 1).relay is None
+    assert poll_for(RelayState(), OBSERVED, patience).relay == B
 
 
-def test_who_votes_stays_at_the_primary() -> None:
-    """Commits may wait for it until the primary took it out of the voters."""
-    assert walk(RelayState(), replace(LOOK, votes=True), 300).relay is None
+def test_voter_stays_on_the_primary() -> None:
+    """Commits may wait for the replica until the primary has removed it from the voters."""
+    assert poll_for(RelayState(), replace(OBSERVED, votes=True), 300).relay is None
 
 
-BY_OTHERS = replace(LEASE, epoch=6, holder=C, voters=(A, B))
+AFTER_FAILOVER = replace(LEASE, epoch=6, holder=C, voters=(A, B))
 
 
 @pytest.mark.parametrize(
-    ("look", "at_once"),
+    ("observation", "at_once"),
     [
-        pytest.param(replace(LOOK, status=None), False, id="its agent does not answer"),
-        pytest.param(replace(LOOK, status=replace(WELL, upstream="")), False, id="it gets no WAL"),
-        pytest.param(replace(LOOK, status=replace(WELL, upstream="orders-3")), False, id="it gets WAL from another"),
-        pytest.param(replace(LOOK, status=replace(WELL, epoch=4)), False, id="it has not heard of this epoch"),
-        pytest.param(replace(LOOK, status=replace(WELL, lsn=LSN - SEGMENT_SIZE)), False, id="it was set back"),
+        pytest.param(replace(OBSERVED, status=None), False, id="relay agent does not answer"),
+        pytest.param(replace(OBSERVED, status=replace(HEALTHY, upstream="")), False, id="relay receives no WAL"),
         pytest.param(
-            replace(LOOK, status=replace(WELL, member=replace(B, incarnation="new"))), True, id="it was copied"
+            replace(OBSERVED, status=replace(HEALTHY, upstream="orders-3")), False, id="relay has another upstream"
         ),
-        pytest.param(replace(LOOK, status=replace(WELL, member=C)), True, id="another one is named"),
-        pytest.param(replace(LOOK, lease=BY_OTHERS), True, id="another primary, of which it has not heard"),
+        pytest.param(replace(OBSERVED, status=replace(HEALTHY, epoch=4)), False, id="relay is on an older epoch"),
         pytest.param(
-            replace(LOOK, lease=BY_OTHERS, status=replace(WELL, epoch=6, upstream="orders-3")),
+            replace(OBSERVED, status=replace(HEALTHY, lsn=LSN - SEGMENT_SIZE)), False, id="relay LSN went backwards"
+        ),
+        pytest.param(
+            replace(OBSERVED, status=replace(HEALTHY, member=replace(B, incarnation="new"))),
             True,
-            id="another primary, which it follows already",
+            id="relay was re-cloned",
         ),
-        pytest.param(replace(LOOK, lease=replace(LEASE, epoch=6, holder=B)), True, id="it is the primary"),
-        pytest.param(replace(LOOK, lease=replace(LEASE, mode="follow", voters=())), True, id="a replica cluster"),
-        pytest.param(replace(LOOK, runs=False), True, id="this replica has just started"),
-        pytest.param(replace(LOOK, votes=True), True, id="this replica votes yet"),
-        pytest.param(replace(LOOK, silent_since=START - PATIENCE), True, id="no stream from it for long"),
-        pytest.param(replace(LOOK, still_since=START - STILL_FOR), True, id="it passes nothing on"),
+        pytest.param(replace(OBSERVED, status=replace(HEALTHY, member=C)), True, id="another relay is chosen"),
+        pytest.param(replace(OBSERVED, lease=AFTER_FAILOVER), True, id="new primary that the relay has not seen"),
+        pytest.param(
+            replace(OBSERVED, lease=AFTER_FAILOVER, status=replace(HEALTHY, epoch=6, upstream="orders-3")),
+            True,
+            id="new primary that the relay already follows",
+        ),
+        pytest.param(replace(OBSERVED, lease=replace(LEASE, epoch=6, holder=B)), True, id="relay became the primary"),
+        pytest.param(replace(OBSERVED, lease=replace(LEASE, mode="follow", voters=())), True, id="a replica cluster"),
+        pytest.param(replace(OBSERVED, runs=False), True, id="this replica has just started"),
+        pytest.param(replace(OBSERVED, votes=True), True, id="this replica is still a voter"),
+        pytest.param(replace(OBSERVED, silent_since=START - PATIENCE), True, id="no stream from relay for too long"),
+        pytest.param(replace(OBSERVED, still_since=START - STILL_FOR), True, id="relay forwards no WAL"),
     ],
 )
-def test_a_relay_is_left(look: RelayObservation, *, at_once: bool) -> None:
-    assert (update_relay_state(BY_RELAY, look).relay is None) is at_once
-    assert walk(BY_RELAY, look, PATIENCE // SECOND).relay is None
+def test_replica_leaves_an_unusable_relay(observation: RelayObservation, *, at_once: bool) -> None:
+    assert (update_relay_state(BY_RELAY, observation).relay is None) is at_once
+    assert poll_for(BY_RELAY, observation, PATIENCE // SECOND).relay is None
 
 
 @pytest.mark.parametrize(
-    "look",
+    "observation",
     [
-        pytest.param(LOOK, id="all is well"),
+        pytest.param(OBSERVED, id="healthy"),
         pytest.param(
-            replace(LOOK, status=replace(WELL, epoch=6, upstream="orders-3")), id="the Lease here is the older"
+            replace(OBSERVED, status=replace(HEALTHY, epoch=6, upstream="orders-3")),
+            id="local copy of the Lease is older",
         ),
-        pytest.param(replace(LOOK, lease=replace(LEASE, epoch=6), status=replace(WELL, epoch=6)), id="reclaimed"),
-        pytest.param(replace(LOOK, silent_since=START), id="the stream begins"),
-        pytest.param(replace(LOOK, lsn=LSN + 1), id="a little less than here, by when it was asked"),
+        pytest.param(
+            replace(OBSERVED, lease=replace(LEASE, epoch=6), status=replace(HEALTHY, epoch=6)), id="reclaimed"
+        ),
+        pytest.param(replace(OBSERVED, silent_since=START), id="stream is starting"),
+        pytest.param(replace(OBSERVED, lsn=LSN + 1), id="relay is slightly behind because it was polled earlier"),
     ],
 )
-def test_a_relay_is_kept(look: RelayObservation) -> None:
-    assert update_relay_state(BY_RELAY, look).relay == B
+def test_replica_keeps_a_usable_relay(observation: RelayObservation) -> None:
+    assert update_relay_state(BY_RELAY, observation).relay == B
 
 
-def test_a_relay_that_starts_its_agent_again_is_kept() -> None:
-    way = walk(BY_RELAY, replace(LOOK, status=None), PATIENCE // SECOND - 1)
-    later = replace(LOOK, now=START + PATIENCE)
-    assert walk(way, later, 60) == BY_RELAY
+def test_relay_is_kept_while_its_agent_restarts() -> None:
+    state = poll_for(BY_RELAY, replace(OBSERVED, status=None), PATIENCE // SECOND - 1)
+    later = replace(OBSERVED, now=START + PATIENCE)
+    assert poll_for(state, later, 60) == BY_RELAY
 
 
-def _seconds_until_back(way: RelayState, now: int) -> tuple[RelayState, int]:
+def _seconds_until_back(state: RelayState, now: int) -> tuple[RelayState, int]:
     for second in range(1, 2000):
-        way = update_relay_state(way, replace(LOOK, now=now + second * SECOND))
-        if way.relay is not None:
-            return way, second
-    raise AssertionError("it never goes back")
+        state = update_relay_state(state, replace(OBSERVED, now=now + second * SECOND))
+        if state.relay is not None:
+            return state, second
+    raise AssertionError("the replica never returned to the relay")
 
 
-def test_who_fails_again_and_again_is_gone_back_to_ever_later_within_a_bound() -> None:
-    way = BY_RELAY
+def test_repeated_relay_failures_back_off_up_to_a_limit() -> None:
+    state = BY_RELAY
     now = START
     waited = []
     for _ in range(8):
-        way = update_relay_state(way, replace(LOOK, now=now, silent_since=now - PATIENCE))
-        assert way.relay is None
-        way, seconds = _seconds_until_back(way, now)
+        state = update_relay_state(state, replace(OBSERVED, now=now, silent_since=now - PATIENCE))
+        assert state.relay is None
+        state, seconds = _seconds_until_back(state, now)
         now += seconds * SECOND
         waited.append(seconds)
     assert waited == [61, 121, 241, 481, 601, 601, 601, 601]
     assert max(waited) <= LONGEST // SECOND + 1
-    way = update_relay_state(way, replace(LOOK, now=now + CALM_FOR))
-    assert way.departures == 0, "it was well for long"
+    state = update_relay_state(state, replace(OBSERVED, now=now + CALM_FOR))
+    assert state.departures == 0, "a long healthy period resets the backoff"
 
 
-def test_a_relay_that_comes_and_goes_is_not_well() -> None:
-    way = RelayState()
+def test_flapping_relay_is_not_used() -> None:
+    state = RelayState()
     for second in range(0, 600, 20):
-        way = walk(way, replace(LOOK, now=START + second * SECOND), 18)
-        way = update_relay_state(way, replace(LOOK, now=START + (second + 19) * SECOND, status=None))
-        assert way.relay is None
+        state = poll_for(state, replace(OBSERVED, now=START + second * SECOND), 18)
+        state = update_relay_state(state, replace(OBSERVED, now=START + (second + 19) * SECOND, status=None))
+        assert state.relay is None
 
 
 @pytest.mark.parametrize(
     ("wanted", "own", "voters", "before", "relay"),
     [
-        pytest.param("orders-2", "orders-4", (B, C), "orders-3", "orders-2", id="who is named"),
-        pytest.param("orders-2", "orders-4", (), "", "orders-2", id="also while nobody votes"),
-        pytest.param("", "orders-4", (B, C), "", "orders-2", id="a voter"),
-        pytest.param("", "orders-5", (B, C), "", "orders-3", id="the next replica takes the next one"),
-        pytest.param("", "orders-4", (B, C), "orders-3", "orders-3", id="the one of before"),
-        pytest.param("", "orders-4", (B,), "orders-3", "orders-2", id="which does not vote any more"),
-        pytest.param("", "orders-4", (), "orders-3", "", id="nobody"),
+        pytest.param("orders-2", "orders-4", (B, C), "orders-3", "orders-2", id="named relay"),
+        pytest.param("orders-2", "orders-4", (), "", "orders-2", id="named relay without voters"),
+        pytest.param("", "orders-4", (B, C), "", "orders-2", id="defaults to a voter"),
+        pytest.param("", "orders-5", (B, C), "", "orders-3", id="next replica uses the next voter"),
+        pytest.param("", "orders-4", (B, C), "orders-3", "orders-3", id="previous relay is kept"),
+        pytest.param("", "orders-4", (B,), "orders-3", "orders-2", id="previous relay no longer votes"),
+        pytest.param("", "orders-4", (), "orders-3", "", id="no voters"),
     ],
 )
-def test_whose_turn_it_is(wanted: str, own: str, voters: tuple[Member, ...], before: str, relay: str) -> None:
+def test_choose_relay_prefers_named_then_previous_then_any_voter(
+    wanted: str, own: str, voters: tuple[Member, ...], before: str, relay: str
+) -> None:
     assert choose_relay(wanted, own, replace(LEASE, voters=voters), before) == relay
 
 
-SAYS = Cascading(epoch=5, timeline=3, upstream="orders-2", lsn=LSN, accepts_clients=True)
+REPORT = Cascading(epoch=5, timeline=3, upstream="orders-2", lsn=LSN, accepts_clients=True)
 
 
 @pytest.mark.parametrize(
-    ("told", "well"),
+    ("report", "expected"),
     [
-        pytest.param(SAYS, True, id="by way of a replica that streams"),
-        pytest.param(replace(SAYS, upstream="orders-1"), True, id="from the primary"),
-        pytest.param(replace(SAYS, upstream="orders-3"), False, id="by way of one that gets nothing itself"),
-        pytest.param(replace(SAYS, upstream=""), False, id="from nobody"),
-        pytest.param(replace(SAYS, epoch=4), False, id="of a primary before"),
-        pytest.param(replace(SAYS, timeline=2), False, id="nothing of this timeline is there yet"),
+        pytest.param(REPORT, True, id="through a streaming replica"),
+        pytest.param(replace(REPORT, upstream="orders-1"), True, id="from the primary"),
+        pytest.param(replace(REPORT, upstream="orders-3"), False, id="through a replica without a stream"),
+        pytest.param(replace(REPORT, upstream=""), False, id="no upstream"),
+        pytest.param(replace(REPORT, epoch=4), False, id="older epoch"),
+        pytest.param(replace(REPORT, timeline=2), False, id="older timeline"),
     ],
 )
-def test_what_a_primary_believes(told: Cascading, *, well: bool) -> None:
-    assert follows(told, epoch=5, timeline=3, through={"orders-1", "orders-2"}) is well
+def test_primary_counts_cascading_replica_only_if_it_receives_current_wal(report: Cascading, *, expected: bool) -> None:
+    assert follows(report, epoch=5, timeline=3, through={"orders-1", "orders-2"}) is expected

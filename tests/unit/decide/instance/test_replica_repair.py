@@ -1,4 +1,4 @@
-"""What ails a standby, row by row, and that remedies go from light to heavy, with an end."""
+"""Diagnosis of standby faults, and repairs that escalate from light to heavy within limits."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ from matriarch.decide.instance.replica_repair import (
 
 NOW = 1000 * SECOND
 SOURCE = PrimaryReport("there", oldest_lsn=0x3000000, flushed_lsn=0x9000000, others=1)
-WELL = StandbyObservation(NOW, "standby", received_lsn=0x8000000, source=SOURCE, voter=True, k=1)
+HEALTHY = StandbyObservation(NOW, "standby", received_lsn=0x8000000, source=SOURCE, voter=True, k=1)
 FULL = Space(300 << 20, 1 << 20, 0, "full")
 
 
@@ -34,219 +34,231 @@ def _ago(seconds: float) -> int:
 
 
 ROWS: list[tuple[str, StandbyObservation, str | None]] = [
-    ("well", WELL, None),
-    ("an election: nobody to stream from", replace(WELL, no_stream_since=_ago(300), source=None), None),
-    ("must stay as it is (S3)", replace(WELL, no_stream_since=_ago(300), waits=True), None),
-    ("a rewind failed", replace(WELL, no_stream_since=_ago(1), waits=True, rewind_failed=True), "RewindFailed"),
-    ("a rewind failed before it was up", replace(WELL, server="starting", rewind_failed=True), "RewindFailed"),
-    ("a short gap", replace(WELL, no_stream_since=_ago(20)), None),
-    ("takes no connections", replace(WELL, frozen_since=_ago(5), no_stream_since=_ago(99)), "NoConnections"),
-    ("no stream", replace(WELL, no_stream_since=_ago(26)), "NoStream"),
-    ("its slot is lost", replace(WELL, no_stream_since=_ago(26), source=replace(SOURCE, slot="lost")), "SlotLost"),
-    ("its slot is gone", replace(WELL, no_stream_since=_ago(26), source=replace(SOURCE, slot="missing")), "SlotLost"),
-    ("its WAL is gone", replace(WELL, no_stream_since=_ago(13), received_lsn=0x2FFFFFF), "WalMissing"),
-    ("not looked long enough", replace(WELL, no_stream_since=_ago(5), received_lsn=0x2FFFFFF), None),
-    ("nothing arrives", replace(WELL, receiver_still_since=_ago(21)), "ReceiverStuck"),
-    ("paused by a person a moment ago", replace(WELL, paused_since=_ago(50), replay_still_since=_ago(90)), None),
-    ("paused and forgotten", replace(WELL, paused_since=_ago(61)), "ReplayPaused"),
-    ("replay stands", replace(WELL, replay_still_since=_ago(301)), "ReplayStuck"),
-    ("readers may be patient", replace(WELL, replay_still_since=_ago(400), max_replay_delay=250 * SECOND), None),
-    ("readers may be patient for ever", replace(WELL, replay_still_since=_ago(9999), max_replay_delay=None), None),
-    ("three crashes", replace(WELL, server="stopped", crashes=(_ago(19), _ago(6), _ago(3))), None),
-    ("four crashes", replace(WELL, server="stopped", crashes=(_ago(13), _ago(9), _ago(6), _ago(3))), "CrashLoop"),
-    ("four crashes at once", replace(WELL, server="stopped", crashes=(_ago(9), _ago(8), _ago(7), _ago(6))), None),
+    ("healthy", HEALTHY, None),
+    ("an election: no primary to stream from", replace(HEALTHY, no_stream_since=_ago(300), source=None), None),
+    ("must stay as it is (S3)", replace(HEALTHY, no_stream_since=_ago(300), waits=True), None),
+    ("a rewind failed", replace(HEALTHY, no_stream_since=_ago(1), waits=True, rewind_failed=True), "RewindFailed"),
+    ("a rewind failed before it was up", replace(HEALTHY, server="starting", rewind_failed=True), "RewindFailed"),
+    ("a short gap", replace(HEALTHY, no_stream_since=_ago(20)), None),
+    ("takes no connections", replace(HEALTHY, frozen_since=_ago(5), no_stream_since=_ago(99)), "NoConnections"),
+    ("no stream", replace(HEALTHY, no_stream_since=_ago(26)), "NoStream"),
+    ("its slot is lost", replace(HEALTHY, no_stream_since=_ago(26), source=replace(SOURCE, slot="lost")), "SlotLost"),
+    (
+        "its slot is gone",
+        replace(HEALTHY, no_stream_since=_ago(26), source=replace(SOURCE, slot="missing")),
+        "SlotLost",
+    ),
+    ("its WAL is gone", replace(HEALTHY, no_stream_since=_ago(13), received_lsn=0x2FFFFFF), "WalMissing"),
+    ("not observed long enough", replace(HEALTHY, no_stream_since=_ago(5), received_lsn=0x2FFFFFF), None),
+    ("nothing arrives", replace(HEALTHY, receiver_still_since=_ago(21)), "ReceiverStuck"),
+    ("recently paused by a user", replace(HEALTHY, paused_since=_ago(50), replay_still_since=_ago(90)), None),
+    ("paused and forgotten", replace(HEALTHY, paused_since=_ago(61)), "ReplayPaused"),
+    ("replay is stuck", replace(HEALTHY, replay_still_since=_ago(301)), "ReplayStuck"),
+    ("long replay delay allowed", replace(HEALTHY, replay_still_since=_ago(400), max_replay_delay=250 * SECOND), None),
+    ("unlimited replay delay allowed", replace(HEALTHY, replay_still_since=_ago(9999), max_replay_delay=None), None),
+    ("three crashes", replace(HEALTHY, server="stopped", crashes=(_ago(19), _ago(6), _ago(3))), None),
+    ("four crashes", replace(HEALTHY, server="stopped", crashes=(_ago(13), _ago(9), _ago(6), _ago(3))), "CrashLoop"),
+    ("four crashes at once", replace(HEALTHY, server="stopped", crashes=(_ago(9), _ago(8), _ago(7), _ago(6))), None),
     (
         "no start with new settings",
-        replace(WELL, server="stopped", crashes=(_ago(2), _ago(1)), changed=("x",)),
+        replace(HEALTHY, server="stopped", crashes=(_ago(2), _ago(1)), changed=("x",)),
         "SettingsFail",
     ),
     (
-        "nor after many",
-        replace(WELL, server="stopped", crashes=(_ago(13), _ago(9), _ago(6), _ago(3)), changed=("x",)),
+        "many crashes with new settings",
+        replace(HEALTHY, server="stopped", crashes=(_ago(13), _ago(9), _ago(6), _ago(3)), changed=("x",)),
         "SettingsFail",
     ),
     (
-        "one end with new settings may be anything",
-        replace(WELL, server="stopped", crashes=(_ago(1),), changed=("x",)),
+        "one crash with new settings is inconclusive",
+        replace(HEALTHY, server="stopped", crashes=(_ago(1),), changed=("x",)),
         None,
     ),
-    ("four old crashes", replace(WELL, server="stopped", crashes=(_ago(400), _ago(390), _ago(380), _ago(370))), None),
-    ("recovers slowly", replace(WELL, server="starting", start_still_since=_ago(100)), None),
-    ("never consistent", replace(WELL, server="starting", start_still_since=_ago(601)), "NeverConsistent"),
+    (
+        "four old crashes",
+        replace(HEALTHY, server="stopped", crashes=(_ago(400), _ago(390), _ago(380), _ago(370))),
+        None,
+    ),
+    ("recovers slowly", replace(HEALTHY, server="starting", start_still_since=_ago(100)), None),
+    ("never consistent", replace(HEALTHY, server="starting", start_still_since=_ago(601)), "NeverConsistent"),
     (
         "it streams, and its source is quiet",
-        replace(WELL, server="starting", start_still_since=_ago(601), has_wal_receiver=True),
+        replace(HEALTHY, server="starting", start_still_since=_ago(601), has_wal_receiver=True),
         None,
     ),
     (
         "needs WAL to start that is gone",
-        replace(WELL, server="starting", awaits_wal_since=_ago(13), wanted_lsn=0x2000000),
+        replace(HEALTHY, server="starting", awaits_wal_since=_ago(13), wanted_lsn=0x2000000),
         "WalMissing",
     ),
     (
-        "replays what the primary has no more",
-        replace(WELL, server="starting", start_still_since=_ago(100), wanted_lsn=0x2000000),
+        "replays WAL that the primary has removed",
+        replace(HEALTHY, server="starting", start_still_since=_ago(100), wanted_lsn=0x2000000),
         None,
     ),
     (
         "waits for WAL that is there",
-        replace(WELL, server="starting", awaits_wal_since=_ago(13), wanted_lsn=0x3000000),
+        replace(HEALTHY, server="starting", awaits_wal_since=_ago(13), wanted_lsn=0x3000000),
         None,
     ),
-    ("an unreadable directory", replace(WELL, server="stopped", unreadable_since=_ago(31)), "DataUnreadable"),
-    ("full and well", replace(WELL, space=FULL), None),
+    ("an unreadable directory", replace(HEALTHY, server="stopped", unreadable_since=_ago(31)), "DataUnreadable"),
+    ("full but healthy", replace(HEALTHY, space=FULL), None),
     (
         "full and down explains the crashes",
-        replace(WELL, server="stopped", space=FULL, crashes=(_ago(1),) * 5),
+        replace(HEALTHY, server="stopped", space=FULL, crashes=(_ago(1),) * 5),
         "VolumeFull",
     ),
-    ("full and no stream", replace(WELL, no_stream_since=_ago(1), space=FULL), "VolumeFull"),
+    ("full and no stream", replace(HEALTHY, no_stream_since=_ago(1), space=FULL), "VolumeFull"),
 ]
 
 
-@pytest.mark.parametrize(("what", "signs", "ailment"), ROWS, ids=[r[0] for r in ROWS])
-def test_diagnosis(what: str, signs: StandbyObservation, ailment: str | None) -> None:
-    found = diagnose(signs)
-    assert (found.fault if found else None) == ailment
-    assert found is None or len(found.why) > 10
+@pytest.mark.parametrize(("label", "observed", "fault"), ROWS, ids=[r[0] for r in ROWS])
+def test_diagnosis(label: str, observed: StandbyObservation, fault: str | None) -> None:
+    diagnosis = diagnose(observed)
+    assert (diagnosis.fault if diagnosis else None) == fault
+    assert diagnosis is None or len(diagnosis.why) > 10
 
 
-@pytest.mark.parametrize("ailment", LADDERS)
-def test_remedies_go_from_light_to_heavy_each_once_and_get_their_time(ailment: replica_repair.Fault) -> None:
-    found = Diagnosis(ailment, "why")
-    case = RepairHistory()
+@pytest.mark.parametrize("fault", LADDERS)
+def test_repairs_escalate_in_order_and_each_gets_time_to_work(fault: replica_repair.Fault) -> None:
+    diagnosis = Diagnosis(fault, "why")
+    history = RepairHistory()
     now = 1e9
     begun = []
     for _ in range(40):
-        treatment = choose_repair(found, case, replace(WELL, frozen_since=_ago(20)), now)
-        if treatment.repair != "wait":
-            begun.append((treatment.repair, now))
-            case = replica_repair.record_repair(case, found, treatment.repair, now)
-            if treatment.repair == "clone":
-                case = replica_repair.clone_finished(replica_repair.clone_begun(case, now), now)
+        decision = choose_repair(diagnosis, history, replace(HEALTHY, frozen_since=_ago(20)), now)
+        if decision.repair != "wait":
+            begun.append((decision.repair, now))
+            history = replica_repair.record_repair(history, diagnosis, decision.repair, now)
+            if decision.repair == "clone":
+                history = replica_repair.clone_finished(replica_repair.clone_begun(history, now), now)
         now += 10
-    light = list(dict.fromkeys(r for r, _ in begun if r != "clone"))  # room is looked for again after a while
-    assert light == [r for r in LADDERS[ailment] if r != "clone"]
-    for (remedy, at), (_, then) in pairwise(begun):
-        assert then - at >= TIMES[remedy]
+    light = list(dict.fromkeys(r for r, _ in begun if r != "clone"))  # freeing space is retried later
+    assert light == [r for r in LADDERS[fault] if r != "clone"]
+    for (repair, at), (_, then) in pairwise(begun):
+        assert then - at >= TIMES[repair]
 
 
-def test_what_a_copy_would_not_mend_is_never_answered_with_one() -> None:
+def test_clone_is_not_used_for_faults_that_it_cannot_fix() -> None:
     assert {a for a, ladder in LADDERS.items() if "clone" not in ladder} == {
         "VolumeFull", "ReplayPaused", "SettingsFail", "NoConnections",
     }  # fmt: skip
 
 
-def test_each_raise_on_the_primary_is_answered_with_a_restart() -> None:
-    signs = replace(WELL, paused_since=_ago(61), settings_below_primary=("max_connections",))
-    found = diagnose(signs)
-    assert found is not None
-    assert found.why == "its replay is paused because the primary has a higher max_connections"
-    case = RepairHistory()
+def test_each_setting_raised_on_the_primary_triggers_a_restart() -> None:
+    observed = replace(HEALTHY, paused_since=_ago(61), settings_below_primary=("max_connections",))
+    diagnosis = diagnose(observed)
+    assert diagnosis is not None
+    assert diagnosis.why == "its replay is paused because the primary has a higher max_connections"
+    history = RepairHistory()
     now = 1e9
     for _ in range(4):
-        assert choose_repair(found, case, signs, now).repair == "restart"
-        case = replica_repair.record_repair(case, found, "restart", now)
-        assert choose_repair(found, case, signs, now + 59).repair == "wait", "it gets its time"
+        assert choose_repair(diagnosis, history, observed, now).repair == "restart"
+        history = replica_repair.record_repair(history, diagnosis, "restart", now)
+        assert choose_repair(diagnosis, history, observed, now + 59).repair == "wait", "the restart gets time to work"
         now += 61
-    assert choose_repair(found, case, replace(signs, settings_below_primary=()), now).repair == "resume-replay"
+    assert (
+        choose_repair(diagnosis, history, replace(observed, settings_below_primary=()), now).repair == "resume-replay"
+    )
 
 
-def test_a_standby_that_crashes_is_started_with_growing_pauses_until_it_is_a_loop() -> None:
-    ends: list[int] = []
+def test_crashing_standby_restarts_with_backoff_until_a_crash_loop_is_diagnosed() -> None:
+    crashes: list[int] = []
     now = NOW
     gaps = []
-    while (found := diagnose(replace(WELL, now=now, server="stopped", crashes=tuple(ends)))) is None:
-        pause = replica_repair.start_pause(ends, now)
+    while (diagnosis := diagnose(replace(HEALTHY, now=now, server="stopped", crashes=tuple(crashes)))) is None:
+        pause = replica_repair.start_pause(crashes, now)
         gaps.append(pause / SECOND)
         now += pause
-        ends.append(now)
+        crashes.append(now)
     assert gaps == [0, 0, 0.5, 1, 2, 4, 5]
-    assert found.fault == "CrashLoop"
-    assert replica_repair.start_pause(ends, now + replica_repair.CRASHES_WITHIN + 1) == 0
+    assert diagnosis.fault == "CrashLoop"
+    assert replica_repair.start_pause(crashes, now + replica_repair.CRASHES_WITHIN + 1) == 0
 
 
-def test_one_that_takes_no_connections_gets_a_moment_and_each_time_the_same() -> None:
-    found = Diagnosis("NoConnections", "")
-    case = RepairHistory()
-    assert choose_repair(found, case, replace(WELL, frozen_since=_ago(19)), 1e9).repair == "wait"
+def test_frozen_standby_gets_a_grace_period_and_the_same_repairs_each_time() -> None:
+    diagnosis = Diagnosis("NoConnections", "")
+    history = RepairHistory()
+    assert choose_repair(diagnosis, history, replace(HEALTHY, frozen_since=_ago(19)), 1e9).repair == "wait"
     for _ in range(2):
-        assert choose_repair(found, case, replace(WELL, frozen_since=_ago(20)), 1e9).repair == "carry-on"
-        case = replica_repair.record_repair(case, found, "carry-on", 1e9)
-        assert choose_repair(found, case, replace(WELL, frozen_since=_ago(30)), 1e9 + 10).repair == "restart"
-        case = replica_repair.record_healthy(case, 1e9 + 11)
+        assert choose_repair(diagnosis, history, replace(HEALTHY, frozen_since=_ago(20)), 1e9).repair == "carry-on"
+        history = replica_repair.record_repair(history, diagnosis, "carry-on", 1e9)
+        assert choose_repair(diagnosis, history, replace(HEALTHY, frozen_since=_ago(30)), 1e9 + 10).repair == "restart"
+        history = replica_repair.record_healthy(history, 1e9 + 11)
 
 
-def test_another_ailment_begins_at_the_light_end() -> None:
-    case = replica_repair.record_repair(RepairHistory(), Diagnosis("NoStream", ""), "restart", 1e9)
-    assert choose_repair(Diagnosis("ReplayStuck", ""), case, WELL, 1e9 + 1).repair == "end-readers"
+def test_new_fault_starts_with_the_lightest_repair() -> None:
+    history = replica_repair.record_repair(RepairHistory(), Diagnosis("NoStream", ""), "restart", 1e9)
+    assert choose_repair(Diagnosis("ReplayStuck", ""), history, HEALTHY, 1e9 + 1).repair == "end-readers"
 
 
-def test_who_was_well_for_long_begins_anew_but_copies_are_remembered() -> None:
-    case = replica_repair.clone_finished(
+def test_long_healthy_period_resets_the_history_except_for_clones() -> None:
+    history = replica_repair.clone_finished(
         replica_repair.record_repair(RepairHistory(), Diagnosis("NoStream", ""), "attach", 1e9), 1e9
     )
-    case = replica_repair.record_healthy(case, 1e9 + 10)
-    assert case.tried == ("attach",)
-    assert replica_repair.record_healthy(case, 1e9 + 11) == case
-    assert replica_repair.record_healthy(case, 1e9 + 10 + replica_repair.CLOSED_AFTER) == RepairHistory(clones=(1e9,))
-
-
-def test_copies_have_pauses_and_a_limit_a_day() -> None:
-    case = RepairHistory()
-    now = 1e9
-    made = []
-    while now < 1e9 + 3 * replica_repair.DAY:
-        if replica_repair.clone_pause(case, now) == 0:
-            made.append(now - 1e9)
-            case = replica_repair.clone_finished(replica_repair.clone_begun(case, now), now)
-        now += 100
-    assert made[:4] == [0, 300, 2100, 86400]
-    for at in made:
-        assert sum(at <= other < at + replica_repair.DAY for other in made) <= replica_repair.CLONES_A_DAY
-
-
-def test_a_clock_that_was_ahead_holds_nothing_up() -> None:
-    """What was written by it lies in the future once the clock is right."""
-    year = 365 * replica_repair.DAY
-    found = Diagnosis("NoStream", "")
-    case = replica_repair.clone_begun(
-        replica_repair.record_repair(RepairHistory(), found, "attach", 1e9 + year), 1e9 + year
+    history = replica_repair.record_healthy(history, 1e9 + 10)
+    assert history.tried == ("attach",)
+    assert replica_repair.record_healthy(history, 1e9 + 11) == history
+    assert replica_repair.record_healthy(history, 1e9 + 10 + replica_repair.CLOSED_AFTER) == RepairHistory(
+        clones=(1e9,)
     )
-    assert choose_repair(found, case, WELL, 1e9 + 15).repair == "wait"
-    case = replica_repair.clamp_timestamps(case, 1e9)
-    assert choose_repair(found, case, WELL, 1e9 + 15).repair == "restart-receiver"
-    assert replica_repair.clone_pause(case, 1e9) == 10
-    made = replica_repair.clamp_timestamps(replica_repair.clone_finished(case, 1e9 + year), 1e9)
-    assert replica_repair.clone_pause(made, 1e9) == 300
-    assert replica_repair.clamp_timestamps(made, 1e9 + 5) == made, "what is past stays as it is"
 
 
-def test_copies_that_fail_are_tried_with_growing_pauses_and_do_not_count_as_made() -> None:
-    case = RepairHistory()
+def test_clones_have_a_backoff_and_a_daily_limit() -> None:
+    history = RepairHistory()
+    now = 1e9
+    cloned = []
+    while now < 1e9 + 3 * replica_repair.DAY:
+        if replica_repair.clone_pause(history, now) == 0:
+            cloned.append(now - 1e9)
+            history = replica_repair.clone_finished(replica_repair.clone_begun(history, now), now)
+        now += 100
+    assert cloned[:4] == [0, 300, 2100, 86400]
+    for at in cloned:
+        assert sum(at <= other < at + replica_repair.DAY for other in cloned) <= replica_repair.CLONES_A_DAY
+
+
+def test_timestamps_from_a_fast_clock_do_not_delay_repairs() -> None:
+    """Once the clock is corrected, the recorded timestamps are in the future."""
+    year = 365 * replica_repair.DAY
+    diagnosis = Diagnosis("NoStream", "")
+    history = replica_repair.clone_begun(
+        replica_repair.record_repair(RepairHistory(), diagnosis, "attach", 1e9 + year), 1e9 + year
+    )
+    assert choose_repair(diagnosis, history, HEALTHY, 1e9 + 15).repair == "wait"
+    history = replica_repair.clamp_timestamps(history, 1e9)
+    assert choose_repair(diagnosis, history, HEALTHY, 1e9 + 15).repair == "restart-receiver"
+    assert replica_repair.clone_pause(history, 1e9) == 10
+    cloned = replica_repair.clamp_timestamps(replica_repair.clone_finished(history, 1e9 + year), 1e9)
+    assert replica_repair.clone_pause(cloned, 1e9) == 300
+    assert replica_repair.clamp_timestamps(cloned, 1e9 + 5) == cloned, "past timestamps are unchanged"
+
+
+def test_failed_clones_back_off_and_do_not_count_towards_the_limit() -> None:
+    history = RepairHistory()
     now = 1e9
     tries = []
     for _ in range(9):
-        now += replica_repair.clone_pause(case, now)
+        now += replica_repair.clone_pause(history, now)
         tries.append(now)
-        case = replica_repair.clone_begun(case, now)
+        history = replica_repair.clone_begun(history, now)
     gaps = [b - a for a, b in pairwise(tries)]
     assert gaps == [10, 20, 40, 80, 160, 320, 600, 600]
-    assert case.clones == ()
+    assert history.clones == ()
 
 
-def test_the_only_voter_that_streams_is_not_taken_away() -> None:
-    alone = replace(WELL, source=replace(SOURCE, others=0), replay_still_since=_ago(400))
-    case = RepairHistory("ReplayStuck", ("end-readers", "restart"), 1.0)
-    found = Diagnosis("ReplayStuck", "")
-    assert choose_repair(found, case, alone, 1e9).repair == "wait"
-    assert choose_repair(found, case, replace(alone, no_stream_since=_ago(1)), 1e9).repair == "clone"
-    assert choose_repair(found, case, replace(alone, voter=False), 1e9).repair == "clone"
-    assert choose_repair(found, case, WELL, 1e9).repair == "clone"
+def test_only_streaming_voter_is_not_recloned() -> None:
+    alone = replace(HEALTHY, source=replace(SOURCE, others=0), replay_still_since=_ago(400))
+    history = RepairHistory("ReplayStuck", ("end-readers", "restart"), 1.0)
+    diagnosis = Diagnosis("ReplayStuck", "")
+    assert choose_repair(diagnosis, history, alone, 1e9).repair == "wait"
+    assert choose_repair(diagnosis, history, replace(alone, no_stream_since=_ago(1)), 1e9).repair == "clone"
+    assert choose_repair(diagnosis, history, replace(alone, voter=False), 1e9).repair == "clone"
+    assert choose_repair(diagnosis, history, HEALTHY, 1e9).repair == "clone"
 
 
 @pytest.mark.parametrize(
-    ("ailment", "remedy"),
+    ("fault", "repair"),
     [
         ("ReplayStuck", "wait"),
         ("ReplayPaused", "wait"),
@@ -254,36 +266,36 @@ def test_the_only_voter_that_streams_is_not_taken_away() -> None:
         ("ReceiverStuck", "restart"),  # commits wait for it in any case
     ],
 )
-def test_nor_is_it_restarted_while_it_acknowledges(ailment: replica_repair.Fault, remedy: str) -> None:
-    """It would have to replay all that is here before it acknowledges again."""
-    case = RepairHistory(ailment, LADDERS[ailment][:1], 1.0)
-    ill = replace(WELL, frozen_since=_ago(60))
-    alone = replace(ill, source=replace(SOURCE, others=0))
-    assert choose_repair(Diagnosis(ailment, ""), case, alone, 1e9).repair == remedy
-    assert choose_repair(Diagnosis(ailment, ""), case, ill, 1e9).repair == "restart"
+def test_only_voter_is_not_restarted_while_it_acknowledges_commits(fault: replica_repair.Fault, repair: str) -> None:
+    """After a restart it would have to replay all local WAL before acknowledging again."""
+    history = RepairHistory(fault, LADDERS[fault][:1], 1.0)
+    unhealthy = replace(HEALTHY, frozen_since=_ago(60))
+    alone = replace(unhealthy, source=replace(SOURCE, others=0))
+    assert choose_repair(Diagnosis(fault, ""), history, alone, 1e9).repair == repair
+    assert choose_repair(Diagnosis(fault, ""), history, unhealthy, 1e9).repair == "restart"
 
 
-def test_a_voter_that_the_primary_cannot_give_up_is_not_stopped_for_a_copy() -> None:
-    """It would stand still for a minute, again and again, while commits wait."""
-    case = RepairHistory("NoStream", ("attach", "restart-receiver", "restart"), 1.0)
-    ill = replace(WELL, no_stream_since=_ago(300))
-    alone = replace(ill, other_voters=1, source=replace(SOURCE, others=0))
-    assert choose_repair(Diagnosis("NoStream", ""), case, alone, 1e9).repair == "wait"
-    assert choose_repair(Diagnosis("NoStream", ""), case, replace(alone, source=SOURCE), 1e9).repair == "clone"
+def test_voter_that_the_primary_cannot_remove_is_not_stopped_for_a_clone() -> None:
+    """The voter would repeatedly be down for a minute while commits wait."""
+    history = RepairHistory("NoStream", ("attach", "restart-receiver", "restart"), 1.0)
+    unhealthy = replace(HEALTHY, no_stream_since=_ago(300))
+    alone = replace(unhealthy, other_voters=1, source=replace(SOURCE, others=0))
+    assert choose_repair(Diagnosis("NoStream", ""), history, alone, 1e9).repair == "wait"
+    assert choose_repair(Diagnosis("NoStream", ""), history, replace(alone, source=SOURCE), 1e9).repair == "clone"
     assert choose_repair(Diagnosis("RewindFailed", ""), RepairHistory(), alone, 1e9).repair == "clone", (
-        "it can't vote as it is"
+        "it cannot vote in this state"
     )
 
 
-def test_no_copy_from_a_primary_that_does_not_answer() -> None:
-    treatment = choose_repair(
-        Diagnosis("CrashLoop", ""), RepairHistory(), replace(WELL, server="stopped", source=None), 1e9
+def test_no_clone_from_an_unresponsive_primary() -> None:
+    decision = choose_repair(
+        Diagnosis("CrashLoop", ""), RepairHistory(), replace(HEALTHY, server="stopped", source=None), 1e9
     )
-    assert treatment.repair == "wait"
-    assert "does not answer" in treatment.why
+    assert decision.repair == "wait"
+    assert "does not answer" in decision.why
 
 
-def test_one_copy_at_a_time_in_the_cluster() -> None:
+def test_only_one_instance_clones_at_a_time() -> None:
     permits = replica_repair.grant_clone_permit({}, "orders-2", NOW, NOW + 60)
     assert permits == {"orders-2": NOW + 60}
     assert isinstance(permits, dict)
@@ -325,20 +337,20 @@ _INSTANT = st.one_of(st.just(0), st.integers(1, NOW))
     ),
     st.floats(1e9, 2e9),
 )
-def test_a_voter_that_commits_wait_for_is_never_copied_and_nobody_without_a_primary(
-    signs: StandbyObservation, now: float
+def test_clone_requires_a_primary_and_that_commits_do_not_need_the_standby(
+    observed: StandbyObservation, now: float
 ) -> None:
-    found = diagnose(signs)
-    if found is None:
+    diagnosis = diagnose(observed)
+    if diagnosis is None:
         return
-    case = RepairHistory(found.fault, LADDERS[found.fault], now - 1e6)
-    if choose_repair(found, case, signs, now).repair == "clone":
-        assert not signs.needed
-        assert signs.source is not None
+    history = RepairHistory(diagnosis.fault, LADDERS[diagnosis.fault], now - 1e6)
+    if choose_repair(diagnosis, history, observed, now).repair == "clone":
+        assert not observed.needed
+        assert observed.source is not None
 
 
-def test_who_takes_no_connections_and_streams_is_counted_on() -> None:
-    """Commits wait for it: a new copy would stop all writes for as long as it takes."""
-    alone = replace(WELL, server="starting", source=replace(SOURCE, others=0))
+def test_starting_standby_with_a_wal_receiver_counts_as_needed() -> None:
+    """Commits wait for this standby, so a clone would block all writes until it finished."""
+    alone = replace(HEALTHY, server="starting", source=replace(SOURCE, others=0))
     assert not alone.needed
     assert replace(alone, has_wal_receiver=True).needed

@@ -1,4 +1,4 @@
-"""How long the pod of a former primary stays, so that late clients are refused and not left without an answer."""
+"""A former primary's Pod delays its exit, so that late clients are refused instead of timing out."""
 
 from __future__ import annotations
 
@@ -22,18 +22,18 @@ T = 1000 * SECOND
 
 
 @pytest.mark.parametrize(
-    ("facts", "wanted"),
+    ("facts", "expected"),
     [
-        (ShutdownFacts(now=T, ended=T, last_routed_here=T, others=2), True),  # clients are still led here
+        (ShutdownFacts(now=T, ended=T, last_routed_here=T, others=2), True),  # clients are still routed here
         (ShutdownFacts(now=T + SECOND, ended=T, last_routed_here=T + SECOND, others=2), True),
         (
             ShutdownFacts(now=T + AFTER_MOVE - 1, ended=T, last_routed_here=T, others=2),
             True,
-        ),  # no more, but some kube-proxy may
+        ),  # the Service has moved, but a kube-proxy may lag
         (ShutdownFacts(now=T + AFTER_MOVE, ended=T, last_routed_here=T, others=2), False),
-        (ShutdownFacts(now=T, ended=T, last_routed_here=0, others=2), False),  # it never led
+        (ShutdownFacts(now=T, ended=T, last_routed_here=0, others=2), False),  # it was never the primary
         (ShutdownFacts(now=T, ended=T, last_routed_here=T - AFTER_MOVE, others=2), False),
-        (ShutdownFacts(now=T + LONGEST, ended=T, last_routed_here=T + LONGEST, others=2), False),  # nobody took over
+        (ShutdownFacts(now=T + LONGEST, ended=T, last_routed_here=T + LONGEST, others=2), False),  # no successor
         (
             ShutdownFacts(now=T, ended=T, last_routed_here=T, others=1),
             False,
@@ -41,29 +41,29 @@ T = 1000 * SECOND
         (ShutdownFacts(now=T, ended=T, last_routed_here=T, others=0), False),
     ],
 )
-def test_it_stays(facts: ShutdownFacts, wanted: bool) -> None:
-    assert should_delay_exit(facts) is wanted
+def test_exit_is_delayed_while_clients_may_still_arrive(facts: ShutdownFacts, expected: bool) -> None:
+    assert should_delay_exit(facts) is expected
 
 
 @given(st.integers(0, 20 * SECOND), st.integers(0, 20 * SECOND), st.integers(0, 5))
-def test_staying_has_an_end(since: int, led: int, others: int) -> None:
-    if should_delay_exit(ShutdownFacts(now=T + since, ended=T, last_routed_here=T + led, others=others)):
+def test_exit_delay_is_bounded(since: int, routed_at: int, others: int) -> None:
+    if should_delay_exit(ShutdownFacts(now=T + since, ended=T, last_routed_here=T + routed_at, others=others)):
         assert since < LONGEST
 
 
-def _instance(led_here: Any) -> Any:
-    return FakeInstance(routing=SimpleNamespace(last_routed_here=led_here))
+def _instance(routed_here: Any) -> Any:
+    return FakeInstance(routing=SimpleNamespace(last_routed_here=routed_here))
 
 
-async def test_the_pod_of_a_former_primary_ends_after_the_service_left_it(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_former_primary_exits_after_the_service_has_moved(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(routing, "AFTER_MOVE", SECOND // 10)
     moved = asyncio.Event()
     left = 0
 
-    def led_here(now: int) -> int:
+    def routed_here(now: int) -> int:
         return left if moved.is_set() else now
 
-    leaving = asyncio.create_task(shutdown.drain_clients(_instance(led_here), 2))
+    leaving = asyncio.create_task(shutdown.drain_clients(_instance(routed_here), 2))
     await asyncio.sleep(0.3)
     assert not leaving.done()
     left = boottime()
@@ -73,37 +73,37 @@ async def test_the_pod_of_a_former_primary_ends_after_the_service_left_it(monkey
     assert boottime() >= left + SECOND // 10
 
 
-async def test_the_pod_of_a_replica_ends_at_once() -> None:
+async def test_replica_exits_immediately() -> None:
     async with asyncio.timeout(1):
         await shutdown.drain_clients(_instance(lambda now: 0), 2)
 
 
 @pytest.mark.parametrize(
-    ("lease", "heirs"),
+    ("lease", "successors"),
     [
         (None, 0),
         (SimpleNamespace(voters=(1, 2), filling=None), 2),
-        (SimpleNamespace(voters=(1, 2), filling="a Restore replaces the data"), 0),  # nobody takes over
+        (SimpleNamespace(voters=(1, 2), filling="a Restore replaces the data"), 0),  # no election is possible
     ],
 )
-def test_who_could_take_over(lease: Any, heirs: int) -> None:
-    made = _instance(lambda now: now)
-    made.lease = lease
-    assert shutdown.count_successors(made) == heirs
+def test_voters_count_as_successors_except_during_a_restore(lease: Any, successors: int) -> None:
+    instance = _instance(lambda now: now)
+    instance.lease = lease
+    assert shutdown.count_successors(instance) == successors
 
 
-async def test_clients_are_seen_off_after_the_handover_and_while_the_watches_run(
+async def test_clients_are_drained_after_stepping_down_and_before_the_watches_end(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """Without the watch of the slices nobody would hear of the move."""
-    did: list[str] = []
+    """Without the EndpointSlice watch, the agent would not see the Service move."""
+    calls: list[str] = []
     ended = asyncio.Event()
 
     async def watch(*_: Any) -> None:
         try:
             await asyncio.Event().wait()
         finally:
-            did.append("watches end")
+            calls.append("watches end")
 
     async def nothing(*_: Any) -> None:
         return
@@ -128,24 +128,24 @@ async def test_clients_are_seen_off_after_the_handover_and_while_the_watches_run
         monkeypatch.setattr(main, name, forever)
     monkeypatch.setattr(main, "watch_slices", watch)
     monkeypatch.setattr(main.role_changes, "keep_designated", forever)
-    made = object.__new__(Agent)
+    agent = object.__new__(Agent)
     lease = SimpleNamespace(voters=(1, 2), filling=None)
 
     async def kept() -> tuple[str, ...]:
         return ()
 
-    made.instance = FakeInstance(  # type: ignore[assignment]
+    agent.instance = FakeInstance(  # type: ignore[assignment]
         terminating=False, peers=part, kube=part, lease=lease, server=FakeServer(replaced=kept)
     )
-    made.loop = made.api = part  # type: ignore[assignment]
-    made.work = set()
+    agent.loop = agent.api = part  # type: ignore[assignment]
+    agent.work = set()
 
-    async def hand_over() -> None:
-        did.append("hand over")
-        lease.voters = (1,)  # the successor's
+    async def step_down() -> None:
+        calls.append("hand over")
+        lease.voters = (1,)  # the successor's voters
 
-    async def see_off(others: int) -> None:
-        did.append(f"see off, {others} others")
+    async def drain_clients(others: int) -> None:
+        calls.append(f"drain, {others} others")
 
     async def events() -> None:
         await ended.wait()
@@ -155,11 +155,11 @@ async def test_clients_are_seen_off_after_the_handover_and_while_the_watches_run
     monkeypatch.setattr(Agent, "_guard", forever)
     monkeypatch.setattr(Agent, "_certificates", forever)
     monkeypatch.setattr(Agent, "_events", lambda _: events())
-    monkeypatch.setattr(shutdown, "step_down", lambda _: hand_over())
-    monkeypatch.setattr(shutdown, "drain_clients", lambda _, others: see_off(others))
-    running = asyncio.create_task(made.run())
+    monkeypatch.setattr(shutdown, "step_down", lambda _: step_down())
+    monkeypatch.setattr(shutdown, "drain_clients", lambda _, others: drain_clients(others))
+    running = asyncio.create_task(agent.run())
     await asyncio.sleep(0.05)
     ended.set()
     async with asyncio.timeout(5):
         await running
-    assert did == ["hand over", "see off, 2 others", "watches end"]
+    assert calls == ["hand over", "drain, 2 others", "watches end"]

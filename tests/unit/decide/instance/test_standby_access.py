@@ -1,4 +1,4 @@
-"""When a standby lets clients in: never before it follows, nor while the write Service may lead to it."""
+"""A standby admits clients only once it follows the primary and the write Service can no longer route to it."""
 
 from __future__ import annotations
 
@@ -12,22 +12,25 @@ T = 1000 * SECOND
 
 
 @pytest.mark.parametrize(
-    ("facts", "wanted"),
+    ("facts", "expected"),
     [
         (StandbyAccessFacts(now=T, follows=True), "open"),
-        (StandbyAccessFacts(now=T, follows=False), "refuses"),  # what it holds may be nobody's
-        (StandbyAccessFacts(now=T, follows=False, clients_expected_until=T + 1), "waits"),  # an heir's clients are kept
-        # The switchover was called off: whoever still waits came for the primary.
+        (StandbyAccessFacts(now=T, follows=False), "refuses"),  # its data may have diverged
+        (
+            StandbyAccessFacts(now=T, follows=False, clients_expected_until=T + 1),
+            "waits",
+        ),  # a switchover target holds clients
+        # The switchover was cancelled, and the waiting clients expected a primary.
         (StandbyAccessFacts(now=T, follows=True, clients_expected_until=T), "refuses"),
         (
             StandbyAccessFacts(now=T, follows=True, clients_expected_until=T - SECOND, last_routed_here=T - 4 * SECOND),
             "refuses",
         ),
         (StandbyAccessFacts(now=T, follows=True, clients_expected_until=T - CLOSE_AFTER_MOVE), "open"),
-        (StandbyAccessFacts(now=T, follows=True, last_routed_here=T), "refuses"),  # the write Service leads here now
+        (StandbyAccessFacts(now=T, follows=True, last_routed_here=T), "refuses"),  # the write Service routes here
         (StandbyAccessFacts(now=T, follows=True, last_routed_here=T - CLOSE_AFTER_MOVE + 1), "refuses"),
         (StandbyAccessFacts(now=T, follows=True, last_routed_here=T - CLOSE_AFTER_MOVE), "open"),
-        # The API server was away: nobody knows when each kube-proxy hears of the move.
+        # After an API server outage, it is unknown when each kube-proxy sees the new endpoint.
         (
             StandbyAccessFacts(
                 now=T, follows=True, last_routed_here=T - CLOSE_AFTER_MOVE, api_failed_at=T - 5 * SECOND
@@ -48,29 +51,35 @@ T = 1000 * SECOND
         (
             StandbyAccessFacts(now=T, follows=True, api_failed_at=T),
             "open",
-        ),  # it never led: clients here asked for a replica
+        ),  # it was never the primary, so its clients asked for a replica
     ],
 )
-def test_door(facts: StandbyAccessFacts, wanted: str) -> None:
-    assert gate_state(facts) == wanted
+def test_gate_state_of_a_standby(facts: StandbyAccessFacts, expected: str) -> None:
+    assert gate_state(facts) == expected
 
 
 instants = st.integers(0, 200 * SECOND)
 
 
 @given(instants, instants, instants, instants, st.booleans())
-def test_it_opens_by_itself(now: int, led: int, away: int, expected: int, follows: bool) -> None:
+def test_gate_opens_eventually_and_never_too_early(
+    now: int, routed_at: int, failed_at: int, expected: int, follows: bool
+) -> None:
     facts = StandbyAccessFacts(
-        now=now, follows=follows, clients_expected_until=expected, last_routed_here=led, api_failed_at=away
+        now=now, follows=follows, clients_expected_until=expected, last_routed_here=routed_at, api_failed_at=failed_at
     )
     if gate_state(facts) == "open":
         assert follows
-        assert now >= led + CLOSE_AFTER_MOVE or not led
-    late = max(led, expected) + AFTER_SILENCE
+        assert now >= routed_at + CLOSE_AFTER_MOVE or not routed_at
+    late = max(routed_at, expected) + AFTER_SILENCE
     assert (
         gate_state(
             StandbyAccessFacts(
-                now=late, follows=True, clients_expected_until=expected, last_routed_here=led, api_failed_at=away
+                now=late,
+                follows=True,
+                clients_expected_until=expected,
+                last_routed_here=routed_at,
+                api_failed_at=failed_at,
             )
         )
         == "open"

@@ -45,10 +45,10 @@ def instance(
     )
 
 
-def facts(lease: LeaseState | None = FOLLOWS, site: Site | None = STREAMS, **wish: object) -> ClusterSnapshot:
-    fields: dict[str, object] = {"number": 1, "storage": 1, "replica": True, "source": "orders-rw", **wish}
+def facts(lease: LeaseState | None = FOLLOWS, site: Site | None = STREAMS, **desired: object) -> ClusterSnapshot:
+    fields: dict[str, object] = {"number": 1, "storage": 1, "replica": True, "source": "orders-rw", **desired}
     return ClusterSnapshot(
-        DesiredCluster("dr", ("dr-1", "dr-2"), **fields),  # type: ignore[arg-type]  # fields of Wish by name
+        DesiredCluster("dr", ("dr-1", "dr-2"), **fields),  # type: ignore[arg-type]  # fields passed by name
         (instance(A, site=site, streams=(B,)), instance(B)),
         lease,
         memory=SavedState(holder="dr-1", system_identifier="7"),

@@ -1,4 +1,4 @@
-"""A replica cluster's decisions: whom it follows, who is designated, and when it may be promoted."""
+"""Replica cluster decisions: the upstream, the choice of designated primary, and the conditions for promotion."""
 
 from __future__ import annotations
 
@@ -40,18 +40,22 @@ NEW = initial("dr-1")
 
 
 @pytest.mark.parametrize(
-    ("f", "kind"),
+    ("role_facts", "kind"),
     [
         pytest.param(facts(lease=NEW, me=None, data="none", server="stopped"), "clone-source", id="a new cluster"),
         pytest.param(facts(lease=NEW, data="broken", server="stopped"), "clone-source", id="the copy is damaged"),
         pytest.param(facts(lease=NEW, server="stopped"), "record-copy", id="copied, not recorded"),
-        pytest.param(facts(lease=NEW, data="primary", server="stopped"), "wait", id="somebody's data"),
+        pytest.param(facts(lease=NEW, data="primary", server="stopped"), "wait", id="foreign data"),
         pytest.param(
-            facts(lease=NEW, instance="dr-2", me=None, data="none", server="stopped"), "wait", id="another begins"
+            facts(lease=NEW, instance="dr-2", me=None, data="none", server="stopped"),
+            "wait",
+            id="another instance bootstraps",
         ),
         pytest.param(facts(server="stopped"), "start-standby", id="restarted"),
         pytest.param(facts(server="stopped", data="primary"), "start-standby", id="demoted, or an old primary"),
-        pytest.param(facts(server="stopped", data="primary", authority=5), "start-standby", id="whatever it swapped"),
+        pytest.param(
+            facts(server="stopped", data="primary", authority=5), "start-standby", id="even after its own Lease update"
+        ),
         pytest.param(facts(), "follow-source", id="designated"),
         pytest.param(facts(server="starting"), "follow-source", id="designated, not consistent yet"),
         pytest.param(facts(instance="dr-2", me=B), "follow", id="cascades"),
@@ -60,16 +64,16 @@ NEW = initial("dr-1")
         pytest.param(
             facts(me=Member("dr-1", "other"), data="none", server="stopped"), "clone-source", id="its volume is new"
         ),
-        pytest.param(facts(me=Member("dr-1", "other")), "take-place", id="takes its own place back"),
+        pytest.param(facts(me=Member("dr-1", "other")), "take-place", id="new incarnation becomes designated again"),
         pytest.param(facts(me=Member("dr-1", "other"), server="stopped"), "take-place", id="before it is started"),
-        pytest.param(facts(data="broken", server="stopped"), "clone-source", id="a rewind died"),
-        pytest.param(facts(server="primary", data="primary"), "depose", id="never primary"),
-        pytest.param(facts(server="starting", data="primary"), "depose", id="never about to be"),
+        pytest.param(facts(data="broken", server="stopped"), "clone-source", id="interrupted rewind"),
+        pytest.param(facts(server="primary", data="primary"), "depose", id="running as primary"),
+        pytest.param(facts(server="starting", data="primary"), "depose", id="starting as primary"),
         pytest.param(facts(system_identifier="8"), "wait", id="another system"),
     ],
 )
-def test_what_an_instance_does(f: RoleFacts, kind: str) -> None:
-    assert next_step(f).kind == kind
+def test_next_step_in_follow_mode(role_facts: RoleFacts, kind: str) -> None:
+    assert next_step(role_facts).kind == kind
 
 
 PRIMARY_STEPS = {"initialize", "record-bootstrap", "reclaim", "start-primary", "promote", "lead", "inherit"}
@@ -90,14 +94,14 @@ PRIMARY_STEPS = {"initialize", "record-bootstrap", "reclaim", "start-primary", "
         single=st.booleans(),
     )
 )
-def test_no_crash_makes_a_primary_of_a_replica_cluster(f: RoleFacts) -> None:
-    step = next_step(f)
+def test_no_crash_makes_a_primary_of_a_replica_cluster(role_facts: RoleFacts) -> None:
+    step = next_step(role_facts)
     assert step.kind not in PRIMARY_STEPS
-    if f.server == "primary":  # by a copy of the Lease it waits: the copy may be of before this site's promotion
-        assert step.kind == "depose" or (step.kind == "wait" and not f.lease_fresh)
+    if role_facts.server == "primary":  # a stale copy of the Lease may predate this site's promotion, so it waits
+        assert step.kind == "depose" or (step.kind == "wait" and not role_facts.lease_fresh)
 
 
-def test_nobody_is_elected() -> None:
+def test_voter_never_promises_in_follow_mode() -> None:
     voter = Voter(B, FOLLOWS, 0, LeaderLiveness(now=10**12, started=0, gone=True))
     assert not would_promise(voter, 6).yes
 
@@ -109,7 +113,7 @@ DEMOTED = replace(FOLLOWS, site=Site(demoted=TEXT))
 
 
 @pytest.mark.parametrize(
-    ("position", "lease", "says", "kind"),
+    ("position", "lease", "status", "kind"),
     [
         pytest.param(HERE, FOLLOWS, SOURCE, "attach", id="the same timeline"),
         pytest.param(WalPosition(1, 90), FOLLOWS, SOURCE, "attach", id="before the fork"),
@@ -121,50 +125,54 @@ DEMOTED = replace(FOLLOWS, site=Site(demoted=TEXT))
             DEMOTED,
             source.SourceStatus("7", 5, (*LINE, Switch(5, 2, 620))),
             "attach",
-            id="demoted, and the next leads",
+            id="demoted, and the successor is the primary",
         ),
         pytest.param(
-            HERE, DEMOTED, source.SourceStatus("7", 25, (*LINE, Switch(25, 2, 400))), "wait", id="the next was forced"
+            HERE,
+            DEMOTED,
+            source.SourceStatus("7", 25, (*LINE, Switch(25, 2, 400))),
+            "wait",
+            id="successor was promoted by force",
         ),
         pytest.param(
             WalPosition(2, 390),
             DEMOTED,
             source.SourceStatus("7", 25, (*LINE, Switch(25, 2, 400))),
             "wait",
-            id="forced, and this one is behind the fork: it would lead the others away from what only they have",
+            id="forced, behind the fork: following would discard WAL that only the peers have",
         ),
         pytest.param(
             WalPosition(25, 450),
             DEMOTED,
             source.SourceStatus("7", 25, (*LINE, Switch(25, 2, 400))),
             "attach",
-            id="forced, and this one was copied anew",
+            id="forced, and this instance was re-cloned",
         ),
         pytest.param(
             WalPosition(5, 900),
             replace(DEMOTED, lineage=(*LINE, Switch(5, 2, 620)), claimed=5),
             source.SourceStatus("7", 18, (*LINE, Switch(18, 2, 400))),
             "wait",
-            id="it followed the next one, which was lost, and a late one leads by force",
+            id="successor was lost, and a lagging site was promoted by force",
         ),
         pytest.param(
             WalPosition(5, 900),
             DEMOTED,
             source.SourceStatus("7", 6, (*LINE, Switch(5, 2, 620), Switch(6, 5, 800))),
             "rewind",
-            id="all that this cluster wrote is there",
+            id="source has all that this cluster wrote",
         ),
     ],
 )
-def test_what_the_designated_primary_does(
-    position: WalPosition, lease: LeaseState, says: source.SourceStatus, kind: str
+def test_designated_primary_attaches_rewinds_or_waits(
+    position: WalPosition, lease: LeaseState, status: source.SourceStatus, kind: str
 ) -> None:
-    found = source.verdict(position, lease, says, "7")
+    found = source.verdict(position, lease, status, "7")
     assert found.kind == kind
     assert (kind == "attach") == (not found.why)
 
 
-def test_the_others_go_where_the_designated_primary_went() -> None:
+def test_replicas_follow_the_timeline_of_the_designated_primary() -> None:
     line = (*LINE, Switch(5, 2, 600))
     lease = replace(FOLLOWS, lineage=line, claimed=5)
 
@@ -174,7 +182,7 @@ def test_the_others_go_where_the_designated_primary_went() -> None:
     assert kind(WalPosition(2, 600)) == "attach"
     assert kind(WalPosition(5, 700)) == "attach"
     assert kind(WalPosition(2, 601)) == "rewind"
-    assert kind(WalPosition(6, 800)) == "wait"  # it came with the stream, and is not recorded yet
+    assert kind(WalPosition(6, 800)) == "wait"  # the timeline was streamed but is not in the Lease yet
 
 
 # --- the designated primary ---------------------------------------------------------------------------------------
@@ -187,7 +195,7 @@ def designated(me: Member, silent: int, **given_: object) -> bool:
     return designation.should_take_over(replace(base, **given_))  # type: ignore[arg-type]
 
 
-def test_the_one_with_most_goes_first_and_the_others_after_it() -> None:
+def test_standby_with_the_most_wal_gets_the_first_turn() -> None:
     assert not designated(C, REPLACE_AFTER - 1)
     assert designated(C, REPLACE_AFTER)
     assert not designated(B, REPLACE_AFTER)
@@ -196,16 +204,16 @@ def test_the_one_with_most_goes_first_and_the_others_after_it() -> None:
     assert designated(B, REPLACE_AFTER, standbys={B: AT[C], C: AT[C]}, priorities={"dr-2": 101})
 
 
-def test_who_must_not_stand() -> None:
+def test_ineligible_member_is_never_designated() -> None:
     late = 100 * REPLACE_AFTER
-    assert not designated(A, late, standbys=AT)  # holds it
+    assert not designated(A, late, standbys=AT)  # already the holder
     assert not designated(B, late, standbys={C: AT[C]})  # cannot follow
     assert not designated(B, late, lease=replace(FOLLOWS, leaving=("dr-2",)))
     assert not designated(B, late, lease=replace(FOLLOWS, mode="alone"))
 
 
 @given(st.dictionaries(st.sampled_from([A, B, C]), st.builds(WalPosition, st.integers(1, 3), st.integers(0, 9))))
-def test_somebody_stands_in_the_end(at: dict[Member, WalPosition]) -> None:
+def test_one_standby_takes_over_first_and_all_eventually_may(at: dict[Member, WalPosition]) -> None:
     free = {m: p for m, p in at.items() if m != A}
     ready = [m for m in free if designated(m, REPLACE_AFTER, standbys=free)]
     assert len(ready) == (1 if free else 0)
@@ -222,7 +230,7 @@ FOR_ONE = PromotionRequest(
 )
 
 
-def wants(**given_: object) -> promotion.PromotionDecision:
+def decide_promotion(**given_: object) -> promotion.PromotionDecision:
     base = promotion.PromotionFacts(FOLLOWS, BY_TOKEN, HERE, replayed=620)
     return promotion.verdict(replace(base, **given_))  # type: ignore[arg-type]
 
@@ -231,7 +239,7 @@ SPENT = replace(FOLLOWS, site=Site(spent=(token.digest(TEXT),)))
 
 
 @pytest.mark.parametrize(
-    ("given_", "kind", "said"),
+    ("given_", "kind", "fragment"),
     [
         ({}, "promote", "all WAL up to the demotion"),
         ({"request": FOR_ONE, "ca_ids": ("new", "one")}, "promote", "all WAL up to the demotion"),
@@ -267,26 +275,28 @@ SPENT = replace(FOLLOWS, site=Site(spent=(token.digest(TEXT),)))
         ({"request": FORCED, "lease": DEMOTED, "replayed": 0}, "promote", "missing from this cluster"),
     ],
 )
-def test_when_it_may_be_promoted(given_: dict[str, object], kind: str, said: str) -> None:
-    found = wants(**given_)
+def test_promotion_needs_a_valid_token_and_all_wal_unless_forced(
+    given_: dict[str, object], kind: str, fragment: str
+) -> None:
+    found = decide_promotion(**given_)
     assert found.kind == kind
-    assert said in found.why
+    assert fragment in found.why
 
 
-def test_a_promotion_that_is_allowed_can_be_written_and_is_not_asked_for_again() -> None:
-    for wish in (BY_TOKEN, FORCED):
-        found = wants(request=wish)
+def test_allowed_promotion_is_applied_only_once() -> None:
+    for request in (BY_TOKEN, FORCED):
+        found = decide_promotion(request=request)
         state = promoted(FOLLOWS, 6, HERE, "n", found.token)
-        assert wants(lease=state, request=wish).kind == "none"
+        assert decide_promotion(lease=state, request=request).kind == "none"
         settled = replace(state, promoting=None, lineage=(*LINE, Switch(state.claimed, 2, 620)))
         own = Token("7", state.claimed, 900, state.claimed, "prod/dr", "n2")
         down = demoted(settled, 7, own, "n")
-        again = wants(lease=down, request=BY_TOKEN, position=WalPosition(state.claimed, 950), replayed=950)
+        again = decide_promotion(lease=down, request=BY_TOKEN, position=WalPosition(state.claimed, 950), replayed=950)
         assert again.kind == "refuse"
 
 
-def test_whoever_has_writes_that_a_forced_promotion_left_out_is_not_rewound() -> None:
-    """A designated primary was copied anew, and its Lease says the other line by now."""
+def test_replica_with_writes_lost_by_a_forced_promotion_is_not_rewound() -> None:
+    """The designated primary was re-cloned, so the Lease now records the other lineage."""
     led = replace(DEMOTED, lineage=(*LINE, Switch(25, 2, 400)), claimed=25)
     for position, kind in ((HERE, "wait"), (WalPosition(25, 420), "attach")):
         assert attach.verdict(attach.AttachFacts(B, position, led, promised=0)).kind == kind

@@ -1,8 +1,10 @@
-"""Two sites that hand over to each other by tokens, broken off at every step in every order that can be drawn.
+"""Token-based switchover between two sites, interrupted at random steps.
 
-Each site is a cluster of one instance, the hardest case: it may start from its own copy of the Lease. Agents act by
-the real decisions; what a swap came to may be unknown to its writer, land late, or never; processes die; the API server
-goes away. Never are there two primaries, never lacks a primary what was acknowledged, never is a token used twice.
+Each site has one instance. That is the hardest case, because the instance may start from its own copy of the Lease.
+The simulated agents use the real decision functions. A Lease update may succeed without the writer's knowledge, be
+applied late or be lost. Processes crash, and the API server becomes unavailable.
+
+The invariants: there is at most one primary, it has every acknowledged write, and no token is used twice.
 """
 
 from __future__ import annotations
@@ -28,7 +30,11 @@ CHECKPOINT = "checkpoint"
 
 @dataclass
 class Site:
-    """`wal` is one text a record; the LSN is how many there are. `known` is the agent's Lease, `copy` the volume's."""
+    """One simulated site.
+
+    `wal` has one string per record, and the LSN is its length. `known` is the Lease in the agent's memory, and `copy`
+    is the one on its volume.
+    """
 
     name: str
     lease: LeaseState
@@ -36,7 +42,7 @@ class Site:
     line: tuple[Switch, ...] = ()
     server: str = "stopped"
     data: str = "primary"
-    wish: PromotionRequest = field(default_factory=lambda: PromotionRequest(enabled=False))
+    request: PromotionRequest = field(default_factory=lambda: PromotionRequest(enabled=False))
     api: bool = True
     known: LeaseState = None  # type: ignore[assignment]
     copy: LeaseState = None  # type: ignore[assignment]
@@ -68,10 +74,10 @@ class World:
             "a", LeaseState(1, a, "a-1", mode="alone", system_identifier="7", opened=True), ["0"], authority=1
         )
         b = following.bootstrapped(following.initial("b-1"), Member("b-1", "y"), "7", (), "n")
-        self.b = Site("b", b, ["0"], data="standby", wish=PromotionRequest(enabled=True))
+        self.b = Site("b", b, ["0"], data="standby", request=PromotionRequest(enabled=True))
         self.acknowledged: list[str] = ["0"]
         self.serial = 0
-        self.given = [""]  # tokens, each to the other site and once
+        self.given = [""]  # tokens already passed to the other site
 
     def other(self, site: Site) -> Site:
         return self.b if site is self.a else self.a
@@ -79,35 +85,35 @@ class World:
     # --- the API server -------------------------------------------------------------------------------------------
 
     def read(self, site: Site) -> None:
-        """What a watch or a read brings, and the copy on the volume, which may be lost with the process before."""
+        """Refresh the agent's Lease. The copy on the volume is sometimes skipped, as after a crash."""
         if site.api:
             site.known = site.lease
             site.fresh = True
             if self.random.random() < 0.8:
                 site.copy = site.lease
 
-    def swap(self, site: Site, base: int, wanted: LeaseState) -> bool:
-        """True when the writer knows that it landed."""
-        fate = self.random.random()
-        if not site.api or fate < 0.1:
+    def swap(self, site: Site, base: int, updated: LeaseState) -> bool:
+        """Compare and swap the Lease. Return True if the writer knows that the update was applied."""
+        roll = self.random.random()
+        if not site.api or roll < 0.1:
             return False
-        if fate < 0.25:
-            site.late.append((base, wanted))
+        if roll < 0.25:
+            site.late.append((base, updated))
             return False
-        if not self.land(site, base, wanted) or fate < 0.45:
+        if not self.land(site, base, updated) or roll < 0.45:
             return False
-        if wanted.epoch > site.known.epoch:
-            site.authority = wanted.epoch
+        if updated.epoch > site.known.epoch:
+            site.authority = updated.epoch
         self.read(site)
         return True
 
-    def land(self, site: Site, base: int, wanted: LeaseState) -> bool:
+    def land(self, site: Site, base: int, updated: LeaseState) -> bool:
         if base != site.version:
             return False
-        event = lease_event(LeaseSnapshot.of(site.lease), LeaseSnapshot.of(wanted))
+        event = lease_event(LeaseSnapshot.of(site.lease), LeaseSnapshot.of(updated))
         if event == "site-promote":
-            site.promotions.append(token.digest(site.wish.token))
-        site.lease, site.version = wanted, site.version + 1
+            site.promotions.append(token.digest(site.request.token))
+        site.lease, site.version = updated, site.version + 1
         return True
 
     # --- an agent -------------------------------------------------------------------------------------------------
@@ -128,7 +134,7 @@ class World:
             case "lead":
                 if lease.promoting is not None:
                     self.swap(site, site.version, history_recorded(site.lease, site.line))
-                elif site.wish.enabled and site.fresh and site.api:
+                elif site.request.enabled and site.fresh and site.api:
                     site.work = self.demote(site)
             case "reclaim" if site.api:
                 self.swap(site, site.version, reclaimed(site.lease, [], "n"))
@@ -138,7 +144,7 @@ class World:
                 site.server = "standby"
                 site.data = "standby"
             case "promote" if lease.promoting is not None and lease.promoting.timeline <= site.timeline:
-                # Promoted before, and started as a standby since, by a copy of the Lease of before the promotion.
+                # The instance was promoted, then started as a standby from a copy of the Lease that predates that.
                 self.swap(site, site.version, claimed_again(site.lease, lease.holder, site.position))  # type: ignore[arg-type]
             case "claim":
                 self.swap(site, site.version, claimed_again(site.lease, lease.holder, site.position))  # type: ignore[arg-type]
@@ -173,12 +179,12 @@ class World:
         if not site.api or state.epoch != epoch:
             return
         self.serial += 1
-        heir = self.other(site).name
-        made = token.Token(
-            "7", site.timeline, len(site.wal) - 1, state.claimed, site.name, str(self.serial), heir, (heir,)
+        successor = self.other(site).name
+        issued = token.Token(
+            "7", site.timeline, len(site.wal) - 1, state.claimed, site.name, str(self.serial), successor, (successor,)
         )
         yield
-        self.swap(site, base, following.demoted(state, epoch + 1, made, "n"))
+        self.swap(site, base, following.demoted(state, epoch + 1, issued, "n"))
 
     def follow(self, site: Site) -> None:
         if site.fresh and self.verdict(site).kind == "promote":
@@ -187,9 +193,9 @@ class World:
         upstream = self.other(site)
         if upstream.server == "stopped":
             return
-        says = source.SourceStatus("7", upstream.timeline, upstream.line)
-        found = source.verdict(site.position, site.known, says, "7")
-        assert found.kind != "rewind", "nobody wrote past a token"
+        source_status = source.SourceStatus("7", upstream.timeline, upstream.line)
+        found = source.verdict(site.position, site.known, source_status, "7")
+        assert found.kind != "rewind", "no WAL may be written after the token"
         if found.kind == "attach":
             if len(site.wal) < len(upstream.wal):
                 site.wal.append(upstream.wal[len(site.wal)])
@@ -199,7 +205,7 @@ class World:
 
     def verdict(self, site: Site) -> promotion.PromotionDecision:
         return promotion.verdict(
-            promotion.PromotionFacts(site.known, site.wish, site.position, len(site.wal), ca_ids=(site.name,))
+            promotion.PromotionFacts(site.known, site.request, site.position, len(site.wal), ca_ids=(site.name,))
         )
 
     def promote(self, site: Site) -> Iterator[None]:
@@ -209,9 +215,9 @@ class World:
         found = self.verdict(site)
         if not site.api or found.kind != "promote":
             return
-        wanted = following.promoted(site.lease, site.lease.epoch + 1, site.position, "n", found.token)
+        updated = following.promoted(site.lease, site.lease.epoch + 1, site.position, "n", found.token)
         yield
-        self.swap(site, base, wanted)
+        self.swap(site, base, updated)
 
     # --- everything else ------------------------------------------------------------------------------------------
 
@@ -226,22 +232,22 @@ class World:
         if server:
             site.server = "stopped"
 
-    def person(self) -> None:
-        """Moves the role to the other site, by the book: demote one, and give its token to the other."""
+    def administer(self) -> None:
+        """Follow the documented switchover: demote one site, then give its token to the other."""
         for here, there in ((self.a, self.b), (self.b, self.a)):
             settled = here.lease.mode == "alone" and here.lease.promoting is None and here.server == "primary"
-            if settled and there.lease.mode == "follow" and not here.wish.enabled and self.random.random() < 0.3:
-                here.wish = PromotionRequest(enabled=True)
-                there.wish = PromotionRequest(enabled=True)
+            if settled and there.lease.mode == "follow" and not here.request.enabled and self.random.random() < 0.3:
+                here.request = PromotionRequest(enabled=True)
+                there.request = PromotionRequest(enabled=True)
             site = here.lease.site
             if (
                 here.lease.mode == "follow"
-                and here.wish.enabled
+                and here.request.enabled
                 and site is not None
                 and site.demoted not in self.given
             ):
                 self.given.append(site.demoted)
-                there.wish = PromotionRequest(enabled=False, token=site.demoted)
+                there.request = PromotionRequest(enabled=False, token=site.demoted)
 
     def check(self) -> None:
         primaries = [s for s in (self.a, self.b) if s.server == "primary"]
@@ -251,7 +257,7 @@ class World:
         used = [*self.a.promotions, *self.b.promotions]
         assert len(used) == len(set(used)), "a token promoted twice"
 
-    def turn(self) -> None:
+    def random_event(self) -> None:
         site = self.random.choice((self.a, self.b))
         match self.random.randrange(14):
             case 0:
@@ -265,16 +271,16 @@ class World:
             case 4 | 5:
                 self.write(site)
             case 6:
-                self.person()
+                self.administer()
             case _:
                 self.step(site)
         self.check()
 
-    def calm(self) -> None:
+    def run_without_faults(self) -> None:
         for site in (self.a, self.b):
             site.api = True
-            for base, wanted in site.late:
-                self.land(site, base, wanted)
+            for base, updated in site.late:
+                self.land(site, base, updated)
             site.late.clear()
         for _ in range(600):
             self.step(self.random.choice((self.a, self.b)))
@@ -286,34 +292,34 @@ class World:
 @example(27396587)
 @example(173615796)
 @example(3838072098)
-def test_the_role_moves_once_and_whole_whatever_breaks(seed: int) -> None:
+def test_site_switchover_is_safe_and_completes_despite_faults(seed: int) -> None:
     world = World(seed)
     for _ in range(250):
-        world.turn()
-    world.calm()
-    # What the person began is carried out: the one that may not write follows, the one with the token leads.
+        world.random_event()
+    world.run_without_faults()
+    # The requested switchover completes: the demoted site follows, and the site with the token is the primary.
     for site in (world.a, world.b):
-        if site.wish.enabled:
+        if site.request.enabled:
             assert site.lease.mode == "follow"
         elif site.lease.mode == "follow":
-            assert world.other(site).lease.mode != "follow" or not site.wish.token
+            assert world.other(site).lease.mode != "follow" or not site.request.token
         else:
             assert site.server == "primary"
 
 
-def test_roles_do_move_in_these_worlds() -> None:
-    """Or the test above would be blind."""
+def test_simulation_reaches_promotions() -> None:
+    """Without promotions the test above would prove nothing."""
     moved = 0
     for seed in range(60):
         world = World(seed)
         for _ in range(250):
-            world.turn()
+            world.random_event()
         moved += len(world.a.promotions) + len(world.b.promotions)
     assert moved > 20
 
 
-def test_a_fence_that_is_not_written_is_found() -> None:
-    """The same worlds, with a demotion that trusts the copy on the volume."""
+def test_simulation_detects_a_missing_fence_record() -> None:
+    """Run the same simulation with a faulty demotion that trusts the Lease copy on the volume."""
 
     class Mutant(World):
         def demote(self, site: Site) -> Iterator[None]:
@@ -321,13 +327,13 @@ def test_a_fence_that_is_not_written_is_found() -> None:
                 site.fenced = 0
                 yield
 
-    def goes_wrong(seed: int) -> bool:
+    def violates_invariant(seed: int) -> bool:
         world = Mutant(seed)
         try:
             for _ in range(400):
-                world.turn()
+                world.random_event()
         except AssertionError:
             return True
         return False
 
-    assert any(goes_wrong(seed) for seed in range(400))
+    assert any(violates_invariant(seed) for seed in range(400))

@@ -1,4 +1,4 @@
-"""What the controller makes of a replica cluster: its Lease, its Pods, how it stands and what it says."""
+"""How the controller handles a replica cluster: its Lease, Pods, readiness and conditions."""
 
 from __future__ import annotations
 
@@ -26,35 +26,37 @@ from tests.specs.api_manifests import DEMOTION_TOKEN, REPLICA, manifest
 from tests.unit.decide.replica_cluster.sample_status import FOLLOWS, NOW, facts
 
 
-def test_a_new_replica_cluster_gets_a_lease_that_lets_nobody_initialise() -> None:
-    wish = replace(facts().desired)
-    (made,) = [a for a in decide(ClusterSnapshot(wish, ()), NOW).actions if isinstance(a, CreateLease)]
-    assert made == CreateLease("dr-1", follow=True)
-    (made,) = [
-        a for a in decide(ClusterSnapshot(replace(wish, replica=False), ()), NOW).actions if isinstance(a, CreateLease)
+def test_new_replica_cluster_gets_a_lease_in_follow_mode() -> None:
+    desired = replace(facts().desired)
+    (created,) = [a for a in decide(ClusterSnapshot(desired, ()), NOW).actions if isinstance(a, CreateLease)]
+    assert created == CreateLease("dr-1", follow=True)
+    (created,) = [
+        a
+        for a in decide(ClusterSnapshot(replace(desired, replica=False), ()), NOW).actions
+        if isinstance(a, CreateLease)
     ]
-    assert made == CreateLease("dr-1")
+    assert created == CreateLease("dr-1")
 
 
-def test_it_is_ready_when_all_stream_and_takes_no_writes() -> None:
+def test_streaming_replica_cluster_is_ready_but_accepts_no_writes() -> None:
     plan = decide(facts(), NOW)
     assert (plan.verdict.standing, plan.verdict.message) == (
         Readiness.READY,
         "dr-1 follows orders-rw, 1 replica is ready.",
     )
     assert plan.actions == ()
-    said = {
+    by_type = {
         c.type: c
         for c in [*cluster_conditions(facts(), plan.verdict, NOW), *replica_cluster_status.conditions(facts())]
     }
-    assert (said["Available"].status, said["Available"].reason) == ("False", "ReplicaCluster")
-    assert (said["FollowsSource"].status, said["FollowsSource"].reason) == ("True", "Streaming")
-    assert said["ReplicasHealthy"].status == "True"
-    assert "SyncDegraded" not in said
+    assert (by_type["Available"].status, by_type["Available"].reason) == ("False", "ReplicaCluster")
+    assert (by_type["FollowsSource"].status, by_type["FollowsSource"].reason) == ("True", "Streaming")
+    assert by_type["ReplicasHealthy"].status == "True"
+    assert "SyncDegraded" not in by_type
 
 
 @pytest.mark.parametrize(
-    ("f", "standing", "reason", "words"),
+    ("snapshot", "standing", "reason", "fragment"),
     [
         (facts(initial("dr-1")), Readiness.WORKING, "Creating", "Cloning orders-rw"),
         (facts(site=Site(problem="no route")), Readiness.WORKING, "SourceAway", "from orders-rw: no route."),
@@ -82,26 +84,28 @@ def test_it_is_ready_when_all_stream_and_takes_no_writes() -> None:
         ),
     ],
 )
-def test_what_it_says_when_not_all_is_well(f: ClusterSnapshot, standing: Readiness, reason: str, words: str) -> None:
-    verdict = decide(f, NOW).verdict
+def test_verdict_explains_why_a_replica_cluster_is_not_ready(
+    snapshot: ClusterSnapshot, standing: Readiness, reason: str, fragment: str
+) -> None:
+    verdict = decide(snapshot, NOW).verdict
     assert (verdict.standing, verdict.reason) == (standing, reason)
-    assert words in verdict.message
+    assert fragment in verdict.message
 
 
-def test_a_designated_primary_that_is_away_is_said() -> None:
-    away = replace(facts(), instances=(replace(facts().instances[0], agent=None), facts().instances[1]))
-    assert decide(away, NOW).verdict.reason == "DesignatedPrimaryAway"
-    (_, followed) = replica_cluster_status.conditions(away)
+def test_unavailable_designated_primary_is_reported() -> None:
+    unavailable = replace(facts(), instances=(replace(facts().instances[0], agent=None), facts().instances[1]))
+    assert decide(unavailable, NOW).verdict.reason == "DesignatedPrimaryAway"
+    (_, followed) = replica_cluster_status.conditions(unavailable)
     assert (followed.status, followed.reason) == ("False", "NoStream")
 
 
-def test_after_the_promotion_it_is_a_cluster_like_any_other() -> None:
+def test_promoted_cluster_is_treated_as_an_ordinary_cluster() -> None:
     lease = promoted(FOLLOWS, 2, WalPosition(1, 9), "n", None)
     assert decide(facts(lease, replica=False), NOW).verdict.reason == "Starting"
     assert not facts(lease).follows
 
 
-def test_the_place_can_be_moved_and_is_moved_before_the_last_pod_is_replaced() -> None:
+def test_designated_primary_switches_over_on_request_and_for_a_rollout() -> None:
     (asked,) = [a for a in decide(facts(primary="dr-2"), NOW).actions if isinstance(a, BeginSwitchover)]
     assert asked == BeginSwitchover("dr-1", "dr-2", "spec.primary")
     old = facts()
@@ -115,13 +119,13 @@ def blueprint(**change: object) -> Blueprint:
     return Blueprint(read, fill("orders", read.spec), "image")
 
 
-def test_a_cluster_without_another_site_has_the_pod_and_the_configuration_that_it_had() -> None:
-    made = pod(blueprint(), "orders-1", "uid")
-    assert all(v["name"] != "source" for v in made["spec"]["volumes"])
+def test_ordinary_cluster_has_no_source_volume_or_replica_configuration() -> None:
+    created = pod(blueprint(), "orders-1", "uid")
+    assert all(v["name"] != "source" for v in created["spec"]["volumes"])
     assert "replica" not in config(blueprint(), "orders-1")["data"]["cluster.json"]
 
 
-def test_a_promotion_replaces_no_pod_and_tells_the_agents() -> None:
+def test_promotion_updates_agent_configuration_without_replacing_pods() -> None:
     before = blueprint(replica=REPLICA)
     after = blueprint(replica={**REPLICA, "enabled": False, "promotionToken": DEMOTION_TOKEN})
     assert pod_hash(before, "orders-1") == pod_hash(after, "orders-1") != pod_hash(blueprint(), "orders-1")

@@ -1,4 +1,4 @@
-"""Before data is replaced in place the application stops and the door is closed, and both come back."""
+"""An in-place restore stops the application and closes the connection gate first, and reverses both afterwards."""
 
 from __future__ import annotations
 
@@ -32,44 +32,44 @@ IN_PLACE = (Mode.IN_PLACE, Mode.REPLACE)
 LATE = NOW - timedelta(minutes=16)
 ALL_OPEN = dict.fromkeys(("orders-1", "orders-2", "orders-3"), OPEN)
 ALL_CLOSED = dict.fromkeys(ALL_OPEN, CLOSED)
-TOLD = ClientAccess(requested_by="r1")
+REQUESTED = ClientAccess(requested_by="r1")
 
 
 @pytest.mark.parametrize("mode", IN_PLACE)
-def test_the_application_is_scaled_to_nothing_and_waited_for(mode: Mode) -> None:
-    assert plan_restore(facts(mode, RestoreStep.STOP_APPLICATION)).step is RestoreStep.CLOSE, "nothing is named"
-    runs = plan_restore(
+def test_application_is_scaled_to_zero_and_awaited(mode: Mode) -> None:
+    assert plan_restore(facts(mode, RestoreStep.STOP_APPLICATION)).step is RestoreStep.CLOSE, "no workload is selected"
+    running = plan_restore(
         facts(mode, RestoreStep.STOP_APPLICATION, workloads=(SHOP, replace(SHOP, name="jobs", replicas=0)))
     )
-    assert (runs.step, runs.scale) == (RestoreStep.STOP_APPLICATION, (SHOP,)), "what does not run is left alone"
-    ends = plan_restore(facts(mode, RestoreStep.STOP_APPLICATION, workloads=(replace(STOPPED, there=1),)))
-    assert (ends.step, acts(ends)) == (RestoreStep.STOP_APPLICATION, False)
-    assert "Deployment shop" in ends.verdict.message
+    assert (running.step, running.scale) == (RestoreStep.STOP_APPLICATION, (SHOP,)), "stopped workloads are left alone"
+    stopping = plan_restore(facts(mode, RestoreStep.STOP_APPLICATION, workloads=(replace(STOPPED, there=1),)))
+    assert (stopping.step, acts(stopping)) == (RestoreStep.STOP_APPLICATION, False)
+    assert "Deployment shop" in stopping.verdict.message
     assert plan_restore(facts(mode, RestoreStep.STOP_APPLICATION, workloads=(STOPPED,))).step is RestoreStep.CLOSE
     again = plan_restore(facts(mode, RestoreStep.STOP_APPLICATION, workloads=(replace(STOPPED, replicas=2),)))
-    assert again.scale, "somebody started it meanwhile"
+    assert again.scale, "the workload was scaled up meanwhile"
 
 
 @pytest.mark.parametrize("mode", IN_PLACE)
-def test_nothing_goes_on_before_every_instance_that_answers_refuses_clients(mode: Mode) -> None:
-    for doors in (
+def test_restore_waits_until_every_responding_instance_refuses_clients(mode: Mode) -> None:
+    for access in (
         ALL_OPEN,
         {},
         {**ALL_CLOSED, "orders-3": OPEN},
         {**ALL_CLOSED, "orders-2": ClientAccess(requested_by="r0", closed_by="r0")},
-        {**ALL_CLOSED, "orders-2": TOLD},
+        {**ALL_CLOSED, "orders-2": REQUESTED},
         {"orders-1": CLOSED},
     ):
-        plan = plan_restore(facts(mode, RestoreStep.CLOSE, hold=LEADS, client_access=doors))
-        assert (plan.step, plan.verdict.reason, acts(plan)) == (RestoreStep.CLOSE, "ClosingDoor", False), doors
-    for doors in (ALL_CLOSED, {"orders-2": CLOSED}, {"orders-1": TOLD, "orders-2": CLOSED}):
-        plan = plan_restore(facts(mode, RestoreStep.CLOSE, hold=LEADS, client_access=doors))
-        assert plan.step is RestoreStep.SAFETY, "a replica that is being copied has no door to close"
+        plan = plan_restore(facts(mode, RestoreStep.CLOSE, hold=LEADS, client_access=access))
+        assert (plan.step, plan.verdict.reason, acts(plan)) == (RestoreStep.CLOSE, "ClosingDoor", False), access
+    for access in (ALL_CLOSED, {"orders-2": CLOSED}, {"orders-1": REQUESTED, "orders-2": CLOSED}):
+        plan = plan_restore(facts(mode, RestoreStep.CLOSE, hold=LEADS, client_access=access))
+        assert plan.step is RestoreStep.SAFETY, "a replica that is being cloned has no gate to close"
     old = plan_restore(facts(mode, RestoreStep.CLOSE, hold=LEADS, client_access=ALL_CLOSED, unaware=("orders-3",)))
     assert (old.step, old.verdict.reason) == (RestoreStep.CLOSE, "AgentsNotReady")
 
 
-def test_what_cannot_be_backed_up_is_not_asked_to_close_its_door() -> None:
+def test_closed_gate_is_not_awaited_without_a_safety_backup() -> None:
     assert plan_restore(facts(Mode.REPLACE, RestoreStep.CLOSE, skip_safety=True)).step is RestoreStep.SAFETY
 
 
@@ -119,7 +119,7 @@ def test_what_cannot_be_backed_up_is_not_asked_to_close_its_door() -> None:
         (facts(Mode.IN_PLACE, created=LATE - timedelta(hours=3), selects="app=shop"), "MissingApplication"),
     ],
 )
-def test_whoever_does_not_stop_ends_the_restore_and_nothing_was_changed(given: RestoreFacts, reason: str) -> None:
+def test_blocked_step_fails_the_restore_without_changes(given: RestoreFacts, reason: str) -> None:
     plan = plan_restore(given)
     assert (plan.phase, plan.verdict.reason, acts(plan)) == (Phase.FAILED, reason, False)
     assert plan.finished
@@ -127,12 +127,12 @@ def test_whoever_does_not_stop_ends_the_restore_and_nothing_was_changed(given: R
 
 
 @pytest.mark.parametrize("mode", IN_PLACE)
-def test_a_pod_that_is_sent_away_after_hours_has_its_time_to_find_another_node(mode: Mode) -> None:
+def test_pod_evicted_after_hours_gets_time_to_be_rescheduled(mode: Mode) -> None:
     moved = work(JobState.ACTIVE, job={"waiting": "no node", "pending": MINUTE})
     between = work(JobState.ACTIVE, job={"waiting": "It has no Pod now."}, began=True)
     hold = replace(LEADS, restore="r1") if mode is Mode.REPLACE else LEADS
-    for at_work in (moved, between):
-        given = facts(mode, RestoreStep.RESTORE, hold=hold, work=at_work, step_started=LATE)
+    for active in (moved, between):
+        given = facts(mode, RestoreStep.RESTORE, hold=hold, work=active, step_started=LATE)
         assert plan_restore(given).phase is Phase.RUNNING
     safety = BackupOutcome(phase=Phase.RUNNING, waiting="Its Pod has no node.", progress_at=NOW - MINUTE)
     given = facts(mode, RestoreStep.SAFETY, safety=safety, step_started=LATE)
@@ -140,7 +140,7 @@ def test_a_pod_that_is_sent_away_after_hours_has_its_time_to_find_another_node(m
     assert plan_restore(replace(given, safety=replace(safety, progress_at=NOW - HOUR))).phase is Phase.FAILED
 
 
-def test_a_selector_that_matches_nothing_is_said_before_anything_is_done() -> None:
+def test_selector_without_matches_is_reported_before_any_action() -> None:
     plan = plan_restore(facts(Mode.IN_PLACE, selects="app=shop"))
     assert (plan.phase, plan.verdict.reason, acts(plan)) == (Phase.PENDING, "MissingApplication", False)
     assert "app=shop" in plan.verdict.message
@@ -148,20 +148,20 @@ def test_a_selector_that_matches_nothing_is_said_before_anything_is_done() -> No
 
 
 @pytest.mark.parametrize("mode", IN_PLACE)
-def test_clients_and_the_application_come_back(mode: Mode) -> None:
-    for doors in (
+def test_gate_reopens_and_the_application_restarts(mode: Mode) -> None:
+    for access in (
         ALL_CLOSED,
         {"orders-2": ClientAccess()},
         {"orders-2": ClientAccess(requested_by="r1", lets_in=True)},
         {"orders-1": OPEN},
     ):
-        waits = plan_restore(facts(mode, RestoreStep.OPEN, hold=LEADS, client_access=doors))
+        waits = plan_restore(facts(mode, RestoreStep.OPEN, hold=LEADS, client_access=access))
         assert (waits.step, acts(waits)) == (RestoreStep.OPEN, False)
     opened = plan_restore(facts(mode, RestoreStep.OPEN, hold=LEADS, client_access=ALL_OPEN, workloads=(STOPPED,)))
     assert opened.step is RestoreStep.START_APPLICATION
     silent = plan_restore(facts(mode, RestoreStep.OPEN, hold=LEADS, step_started=LATE))
     assert silent.step is RestoreStep.START_APPLICATION, (
-        "the data is there: the application need not wait for an answer"
+        "the data is restored, so the application need not wait for the agents"
     )
     assert plan_restore(facts(mode, RestoreStep.START_APPLICATION, hold=LEADS, workloads=(STOPPED,))).start
     left = replace(STOPPED, stopped_by="r0")

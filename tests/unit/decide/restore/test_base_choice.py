@@ -1,4 +1,4 @@
-"""Which backup is taken for a transaction or a restore point, when no backup was named."""
+"""The choice of base backup for a transaction ID or restore point when the user names no backup."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ NAME = Target("name", "before release")
 
 
 def base(name: str, segment: int, next_xid: int | None = None, timeline: int = 1) -> BaseBackup:
-    """It ended within that segment, so many minutes after noon."""
+    """Return a backup that ended in the given segment, `segment` minutes after noon."""
     finished = NOON + timedelta(minutes=segment)
     return BaseBackup(id=name, timeline=timeline, stop=segment * SEG + 500, finished=finished, next_xid=next_xid)
 
@@ -37,10 +37,10 @@ C = base("c", 8, 1000)
 OLD_A = replace(A, next_xid=None)
 OLD_B = replace(B, next_xid=None)
 WHOLE = archive((1, range(2, 10)))
-NOT_YET = archive((1, range(2, 8)))  # the segment in which the newest ended
-HOLE = archive((1, range(2, 4)), (1, range(5, 10)))  # between a and b
-LATE_HOLE = archive((1, range(2, 9)), (1, range(10, 12)))
-# Timeline 2 left 1 in segment 6: what ended on 1 after that was given up.
+NOT_YET = archive((1, range(2, 8)))  # lacks the segment in which the newest backup ended
+GAP = archive((1, range(2, 4)), (1, range(5, 10)))  # between a and b
+LATE_GAP = archive((1, range(2, 9)), (1, range(10, 12)))
+# Timeline 2 forked in segment 6, so later backups on timeline 1 are on an abandoned branch.
 SWITCHED = archive((1, range(2, 10)), (2, range(6, 10)), histories={2: (Switch(2, 1, 6 * SEG + 10),)})
 ON_2 = base("d", 9, 950, timeline=2)
 NO_HISTORY = archive((1, range(2, 10)), (2, range(6, 10)))
@@ -57,56 +57,58 @@ def xid(number: int) -> Target:
         pytest.param(xid(999), (A, B, C), WHOLE, BaseChoice(B), id="the last before its end"),
         pytest.param(xid(800), (A, B, C), WHOLE, BaseChoice(A), id="the first after the oldest"),
         pytest.param(xid(799), (A, B, C), WHOLE, BaseChoice(A, guessed=True), id="it may have been committed later"),
-        pytest.param(xid(850), (A, B, C), HOLE, BaseChoice(A), id="WAL that is missing behind it is not needed"),
+        pytest.param(xid(850), (A, B, C), GAP, BaseChoice(A), id="later WAL gap is irrelevant"),
         pytest.param(
-            xid(999), (OLD_A, OLD_B, C), WHOLE, BaseChoice(OLD_A, guessed=True), id="made before they said it"
+            xid(999), (OLD_A, OLD_B, C), WHOLE, BaseChoice(OLD_A, guessed=True), id="older backups lack next_xid"
         ),
-        pytest.param(xid(1001), (OLD_A, OLD_B, C), WHOLE, BaseChoice(C), id="only the newest says it"),
+        pytest.param(xid(1001), (OLD_A, OLD_B, C), WHOLE, BaseChoice(C), id="only the newest has next_xid"),
         pytest.param(xid(960), (A, B, C, ON_2), SWITCHED, BaseChoice(ON_2), id="the number was used on both timelines"),
-        pytest.param(xid(1001), (A, B, C), SWITCHED, BaseChoice(B), id="the newest was given up"),
+        pytest.param(xid(1001), (A, B, C), SWITCHED, BaseChoice(B), id="newest is on an abandoned timeline"),
         pytest.param(
             xid(20),
             (replace(A, next_xid=WRAP - 9), replace(B, next_xid=WRAP + 9), replace(C, next_xid=WRAP + 30)),
             WHOLE,
             BaseChoice(replace(B, next_xid=WRAP + 9)),
-            id="32 bits of it",
+            id="32-bit xid",
         ),
         pytest.param(
             xid(WRAP + 20),
             (replace(A, next_xid=WRAP - 9), replace(C, next_xid=WRAP + 30)),
             WHOLE,
             BaseChoice(replace(A, next_xid=WRAP - 9)),
-            id="all of it",
+            id="64-bit xid",
         ),
         pytest.param(
             xid(20),
             (replace(A, next_xid=WRAP - 99), replace(C, next_xid=WRAP - 9)),
             WHOLE,
             BaseChoice(replace(C, next_xid=WRAP - 9)),
-            id="they began again after the newest",
+            id="wraparound after the newest backup",
         ),
         pytest.param(
             xid(WRAP - 50),
             (replace(A, next_xid=WRAP - 99), replace(C, next_xid=WRAP + 9)),
             WHOLE,
             BaseChoice(replace(A, next_xid=WRAP - 99)),
-            id="they began again since",
+            id="wraparound after the target",
         ),
-        pytest.param(xid(WRAP - 50), (A, C), WHOLE, BaseChoice(C), id="far ahead, and not before the first of all"),
+        pytest.param(
+            xid(WRAP - 50), (A, C), WHOLE, BaseChoice(C), id="xid far ahead is not read as before the first epoch"
+        ),
         pytest.param(NAME, (A, B, C), WHOLE, BaseChoice(A, guessed=True), id="a name can be anywhere"),
-        pytest.param(NAME, (A, B, C), NOT_YET, BaseChoice(A, guessed=True), id="the newest WAL is on its way"),
-        pytest.param(NAME, (A, B, C), HOLE, BaseChoice(B, guessed=True), id="from the oldest WAL is missing"),
-        pytest.param(NAME, (A, B, C), LATE_HOLE, BaseChoice(A, guessed=True), id="missing for all of them"),
-        pytest.param(NAME, (A, B, C, ON_2), SWITCHED, BaseChoice(A, guessed=True), id="over a failover"),
-        pytest.param(NAME, (C, ON_2), SWITCHED, BaseChoice(ON_2), id="given up before the name that counts"),
-        pytest.param(NAME, (A, B), NO_HISTORY, BaseChoice(B), id="says itself what is wrong"),
-        pytest.param(NAME, (C,), WHOLE, BaseChoice(C), id="there is only one"),
-        pytest.param(NAME, (), WHOLE, None, id="there is none"),
+        pytest.param(NAME, (A, B, C), NOT_YET, BaseChoice(A, guessed=True), id="newest WAL not archived yet"),
+        pytest.param(NAME, (A, B, C), GAP, BaseChoice(B, guessed=True), id="gap after the oldest backup"),
+        pytest.param(NAME, (A, B, C), LATE_GAP, BaseChoice(A, guessed=True), id="gap after all backups"),
+        pytest.param(NAME, (A, B, C, ON_2), SWITCHED, BaseChoice(A, guessed=True), id="across a failover"),
+        pytest.param(NAME, (C, ON_2), SWITCHED, BaseChoice(ON_2), id="abandoned backup is skipped"),
+        pytest.param(NAME, (A, B), NO_HISTORY, BaseChoice(B), id="missing history is left for routing to report"),
+        pytest.param(NAME, (C,), WHOLE, BaseChoice(C), id="single backup"),
+        pytest.param(NAME, (), WHOLE, None, id="no backup"),
         pytest.param(Target("latest"), (A, B, C), WHOLE, BaseChoice(C), id="other targets: the newest before them"),
         pytest.param(Target("lsn", "0/6000000"), (A, B, C), WHOLE, BaseChoice(B), id="an LSN"),
     ],
 )
-def test_the_backup_for_a_target(
+def test_base_backup_choice_for_each_target(
     target: Target, bases: tuple[BaseBackup, ...], found: Archive, chosen: BaseChoice | None
 ) -> None:
     assert choose(bases, target, found) == chosen
@@ -117,7 +119,7 @@ def test_the_backup_for_a_target(
     ("target", "good", "suspect", "chosen"),
     [
         pytest.param(xid(950), (C,), (A, B), BaseChoice(B), id="the good one ended later"),
-        pytest.param(xid(950), (A, C), (B,), BaseChoice(A), id="a good one leads there"),
+        pytest.param(xid(950), (A, C), (B,), BaseChoice(A), id="a good one reaches the target"),
         pytest.param(xid(1000), (), (A, B), BaseChoice(B), id="none is good"),
         pytest.param(NAME, (B,), (A, C), BaseChoice(A, guessed=True), id="a name may be before the good one"),
         pytest.param(NAME, (A,), (B, C), BaseChoice(A, guessed=True), id="the good one is the oldest"),
@@ -126,14 +128,14 @@ def test_the_backup_for_a_target(
         pytest.param(Target("latest"), (), (), None, id="there is none"),
     ],
 )
-def test_accepted_suspects_are_taken_where_no_good_backup_is_known_to_lead(
+def test_accepted_suspect_is_used_only_if_no_good_backup_is_known_to_reach_the_target(
     target: Target, good: tuple[BaseBackup, ...], suspect: tuple[BaseBackup, ...], chosen: BaseChoice | None
 ) -> None:
     assert choose_accepting(good, suspect, target, WHOLE) == chosen
 
 
-def test_a_damaged_history_of_before_the_newest_backup_may_hide_the_transaction() -> None:
-    """Without a word a later backup would be taken, onto which it is never replayed."""
+def test_damaged_older_history_is_reported_because_it_may_hide_the_transaction() -> None:
+    """Otherwise a later backup would be chosen silently, and replay would never reach the transaction."""
     damaged = Verdict(Readiness.STALLED, "ObjectCorrupt", "It is damaged.")
     found = replace(SWITCHED, histories={}, unread={2: damaged})
     assert choose((A, replace(ON_2, timeline=3)), xid(850), found) == BaseChoice(A)

@@ -1,4 +1,4 @@
-"""When a drill is made, what becomes of it, and what is said: by tables, and over lives with a dying controller."""
+"""Scheduling, outcome and reporting of restore drills, including runs in which the controller crashes."""
 
 from __future__ import annotations
 
@@ -78,26 +78,26 @@ def job(state: JobState, reason: str = "") -> JobFacts:
         pytest.param(facts(FIVE + MINUTE, last_run=FIVE), None, id="done"),
         pytest.param(facts(FIVE + 11 * HOUR, last_run=FIVE - DAY), FIVE, id="eleven hours late"),
         pytest.param(facts(FIVE + 13 * HOUR, last_run=FIVE - DAY), None, id="nearer to the next"),
-        pytest.param(facts(FIVE + HOUR, last_run=FIVE - 9 * DAY), FIVE, id="away for nine days: one drill"),
+        pytest.param(facts(FIVE + HOUR, last_run=FIVE - 9 * DAY), FIVE, id="controller down for nine days: one drill"),
         pytest.param(facts(FIVE + HOUR, suspended=True), None, id="suspended"),
         pytest.param(facts(FIVE + HOUR, resumed=FIVE + MINUTE), None, id="missed while suspended"),
-        pytest.param(facts(FIVE + HOUR, since=None), None, id="wanted since this moment"),
-        pytest.param(facts(FIVE + HOUR, since=FIVE + MINUTE), None, id="wanted since after its time"),
-        pytest.param(facts(FIVE + HOUR, last_run=FIVE + 40 * DAY), FIVE, id="a remembered time in the future"),
-        pytest.param(facts(FIVE, asked=False), None, id="not asked for"),
-        pytest.param(facts(FIVE, refusal="The cron line is odd."), None, id="a line that cannot be read"),
-        pytest.param(facts(FIVE, fires=Fires(last=None, next=None)), None, id="a line that never fires"),
-        pytest.param(facts(FIVE, active=replace(ACTIVE, seen=False)), None, id="one is at work"),
+        pytest.param(facts(FIVE + HOUR, since=None), None, id="just enabled"),
+        pytest.param(facts(FIVE + HOUR, since=FIVE + MINUTE), None, id="enabled after the scheduled time"),
+        pytest.param(facts(FIVE + HOUR, last_run=FIVE + 40 * DAY), FIVE, id="last run in the future"),
+        pytest.param(facts(FIVE, asked=False), None, id="not configured"),
+        pytest.param(facts(FIVE, refusal="The cron line is odd."), None, id="invalid cron expression"),
+        pytest.param(facts(FIVE, fires=Fires(last=None, next=None)), None, id="cron expression never fires"),
+        pytest.param(facts(FIVE, active=replace(ACTIVE, seen=False)), None, id="drill already running"),
     ],
 )
-def test_when_a_drill_begins(given: DrillFacts, scheduled: datetime | None) -> None:
+def test_drill_starts_only_when_due(given: DrillFacts, scheduled: datetime | None) -> None:
     plan = plan_drill(given)
     assert (plan.begin.scheduled if plan.begin else None) == scheduled
     assert plan.ended is None
-    assert not plan.make_job or given.active, "a Job before its drill was written down"
+    assert not plan.make_job or given.active, "a Job was created before its drill was recorded"
 
 
-def test_on_demand_once_for_each_value_with_or_without_a_plan() -> None:
+def test_manual_drill_runs_once_per_request_with_or_without_a_schedule() -> None:
     plan = plan_drill(facts(FIVE - HOUR, last_run=FIVE - DAY, request="a", asked=False, since=None))
     assert plan.begin is not None
     assert (plan.begin.backup, plan.begin.scheduled, plan.handled) == ("nightly-1", None, "a")
@@ -108,13 +108,13 @@ def test_on_demand_once_for_each_value_with_or_without_a_plan() -> None:
     assert again.handled == "b"
     waits = plan_drill(facts(FIVE, active=ACTIVE, request="b", handled="a", job=job(JobState.ACTIVE)))
     assert waits.begin is None
-    assert waits.handled == "a", "a request that nobody carried out is forgotten"
+    assert waits.handled == "a", "a pending request must not be marked as handled"
     both = plan_drill(facts(FIVE, request="b"))
     assert both.begin is not None
-    assert (both.last_run, both.handled) == (FIVE, "b"), "two drills for one time"
+    assert (both.last_run, both.handled) == (FIVE, "b"), "one drill must serve the schedule and the request"
 
 
-def test_what_cannot_be_drilled_has_failed_there_and_then() -> None:
+def test_drill_without_its_prerequisites_fails_immediately() -> None:
     plan = plan_drill(facts(FIVE, newest=None))
     assert plan.begin is None
     assert plan.ended is not None
@@ -130,30 +130,30 @@ def test_what_cannot_be_drilled_has_failed_there_and_then() -> None:
 @pytest.mark.parametrize(
     ("given", "passed", "reason"),
     [
-        pytest.param({"job": job(JobState.ACTIVE)}, None, "", id="at work"),
+        pytest.param({"job": job(JobState.ACTIVE)}, None, "", id="running"),
         pytest.param({"job": job(JobState.SUCCEEDED), "result": Result(ok=True, message="m")}, True, "Passed", id="ok"),
-        pytest.param({"job": job(JobState.SUCCEEDED)}, False, "NoResult", id="no word"),
+        pytest.param({"job": job(JobState.SUCCEEDED)}, False, "NoResult", id="no result"),
         pytest.param(
             {"job": job(JobState.FAILED, "PodFailurePolicy"), "result": Result(ok=False, reason="WalMissing")},
-            False, "WalMissing", id="its own reason",
+            False, "WalMissing", id="reason from the result",
         ),
         pytest.param(
             {"job": job(JobState.FAILED, "DeadlineExceeded"), "result": Result(ok=False, reason="Cancelled")},
-            False, "TimedOut", id="too long",
+            False, "TimedOut", id="timed out",
         ),
         pytest.param({"job": job(JobState.FAILED, "BackoffLimitExceeded")}, False, "JobFailed", id="evicted"),
         pytest.param(
             {"job": job(JobState.FAILED, "BackoffLimitExceeded"), "result": Result(ok=True, message="m")},
-            False, "JobFailed", id="a good word of a Job that failed",
+            False, "JobFailed", id="successful result from a failed Job",
         ),
         pytest.param(
             {"job": replace(job(JobState.FAILED), out_of_memory=True), "result": Result(ok=False, reason="DumpFailed")},
-            False, "OutOfMemory", id="lacked memory",
+            False, "OutOfMemory", id="out of memory",
         ),
-        pytest.param({"job": None}, False, "JobVanished", id="deleted by somebody"),
+        pytest.param({"job": None}, False, "JobVanished", id="Job deleted"),
     ],
 )  # fmt: skip
-def test_what_becomes_of_the_one_at_work(given: dict[str, Any], passed: bool | None, reason: str) -> None:
+def test_job_state_and_result_determine_the_outcome(given: dict[str, Any], passed: bool | None, reason: str) -> None:
     plan = plan_drill(facts(FIVE + MINUTE, last_run=FIVE, active=ACTIVE, **given))
     assert (plan.ended.passed if plan.ended else None) == passed
     assert not plan.make_job
@@ -161,7 +161,7 @@ def test_what_becomes_of_the_one_at_work(given: dict[str, Any], passed: bool | N
         assert (plan.ended.reason, plan.ended.backup, plan.ended.scheduled) == (reason, "nightly-1", FIVE)
 
 
-def test_a_job_that_was_not_seen_is_made_again_and_not_for_ever() -> None:
+def test_unseen_job_is_recreated_until_a_timeout() -> None:
     unseen = replace(ACTIVE, seen=False)
     plan = plan_drill(facts(FIVE + MINUTE, last_run=FIVE, active=unseen))
     assert plan.make_job
@@ -184,16 +184,16 @@ def test_a_job_that_was_not_seen_is_made_again_and_not_for_ever() -> None:
         pytest.param({"last": FAILED, "last_run": FIVE - DAY, "now": FIVE + 13 * HOUR}, "False", "ObjectCorrupt",
                      id="a failure is not hidden by a missed one"),
         pytest.param({}, "Unknown", "NotDrilled", id="not yet"),
-        pytest.param({"active": ACTIVE, "job": job(JobState.ACTIVE)}, "Unknown", "Drilling", id="the first"),
+        pytest.param({"active": ACTIVE, "job": job(JobState.ACTIVE)}, "Unknown", "Drilling", id="first drill running"),
         pytest.param({"active": ACTIVE, "job": job(JobState.ACTIVE), "last": PASSED}, "True", "DrillPassed",
-                     id="the second is at work"),
-        pytest.param({"refusal": "It is odd.", "last": PASSED}, "Unknown", "InvalidSchedule", id="a bad line"),
+                     id="second drill running"),
+        pytest.param({"refusal": "It is odd.", "last": PASSED}, "Unknown", "InvalidSchedule", id="invalid cron"),
         pytest.param({"suspended": True, "last": PASSED, "last_run": FIVE - DAY, "now": FIVE + 13 * HOUR}, "True",
                      "DrillPassed", id="suspended is not overdue"),
-        pytest.param({"asked": False, "last": PASSED}, "True", "DrillPassed", id="by hand"),
+        pytest.param({"asked": False, "last": PASSED}, "True", "DrillPassed", id="manual"),
     ],
 )  # fmt: skip
-def test_what_is_said(given: dict[str, Any], status: str, reason: str) -> None:
+def test_restorable_condition_reflects_the_last_drill(given: dict[str, Any], status: str, reason: str) -> None:
     given = {"last_run": FIVE, **given}
     plan = plan_drill(facts(given.pop("now", FIVE + MINUTE), **given))
     assert plan.restorable is not None
@@ -201,12 +201,12 @@ def test_what_is_said(given: dict[str, Any], status: str, reason: str) -> None:
     assert plan.overdue == (reason == "DrillOverdue" or (given.get("last") is FAILED and given["last_run"] < FIVE))
 
 
-def test_nothing_is_said_where_nobody_asked() -> None:
+def test_plan_is_empty_without_configured_drills() -> None:
     plan = plan_drill(facts(FIVE, asked=False, since=None, fires=Fires(last=None, next=None)))
     assert plan == DrillPlan()
 
 
-def test_the_latest_word_counts_at_once() -> None:
+def test_finished_drill_updates_the_condition_immediately() -> None:
     given = {"active": ACTIVE, "last_run": FIVE, "job": job(JobState.SUCCEEDED), "result": Result(ok=True, message="m")}
     plan = plan_drill(facts(FIVE + MINUTE, last=FAILED, **given))
     assert plan.restorable is not None
@@ -214,10 +214,8 @@ def test_the_latest_word_counts_at_once() -> None:
 
 
 @given(st.lists(st.tuples(st.integers(1, 40 * 60), st.booleans(), st.booleans()), max_size=60), st.booleans())
-def test_over_a_life_there_is_one_drill_for_a_time_and_one_at_work(
-    steps: list[tuple[int, bool, bool]], good: bool
-) -> None:
-    """Each step: minutes that pass, whether the controller dies before it makes the Job, whether the Job is over."""
+def test_drills_never_overlap_or_repeat_a_scheduled_time(steps: list[tuple[int, bool, bool]], good: bool) -> None:
+    """A step is (elapsed minutes, controller crashes before creating the Job, Job has finished)."""
     now = SINCE
     state = facts(SINCE, newest=GOOD if good else None)
     jobs: list[datetime | None] = []
@@ -229,9 +227,9 @@ def test_over_a_life_there_is_one_drill_for_a_time_and_one_at_work(
         state = replace(state, now=now, fires=daily(now), job=found, result=result)
         plan = plan_drill(state)
         assert plan.requeue is not None
-        assert plan.requeue > timedelta(0), "it looks again at once, for ever"
+        assert plan.requeue > timedelta(0), "a zero requeue would cause a busy loop"
         if plan.begin is not None:
-            assert state.active is None, "a second drill at work"
+            assert state.active is None, "two drills are running"
             assert plan.begin.scheduled is not None
             times.append(plan.begin.scheduled)
         if plan.ended is not None and plan.begin is None and not good:
@@ -244,14 +242,14 @@ def test_over_a_life_there_is_one_drill_for_a_time_and_one_at_work(
         if plan.begin is not None:
             active = ActiveDrill(backup="nightly-1", started=now, scheduled=plan.begin.scheduled, seen=False)
         state = replace(state, active=active, last_run=plan.last_run, since=plan.since, job=None)
-    assert len(set(times)) == len(times), "two drills for one time"
+    assert len(set(times)) == len(times), "two drills for one scheduled time"
     assert len(set(jobs)) == len(jobs), "two Jobs for one drill"
     assert times == sorted(times)
 
 
 def test_the_newest_drill_that_passed_is_remembered_through_any_number_of_failures() -> None:
     """Retention keeps its backup, and the metric of the last success is read from it."""
-    around = BackupContext(
+    context = BackupContext(
         namespace="prod", name="orders", now=FIVE, cluster_object=None, cluster=None, defaults=None, backups=(),
         restores=(), schedules=(), proven=(),
     )  # fmt: skip
@@ -265,7 +263,7 @@ def test_the_newest_drill_that_passed_is_remembered_through_any_number_of_failur
     for n in range(2 * KEPT + 2):
         ended = FinishedDrill(passed=n < 2, backup=f"b{n}", reason="x", message="", started=FIVE, scheduled=None)
         backup = {"status": {"id": f"id{n}"}}
-        schedule["status"] |= drill_status(schedule, DrillPlan(ended=ended), around, None, backup)
+        schedule["status"] |= drill_status(schedule, DrillPlan(ended=ended), context, None, backup)
         if n:
             drills = schedule["status"]["drills"]
             assert len(drills) <= KEPT
@@ -276,7 +274,7 @@ def test_the_newest_drill_that_passed_is_remembered_through_any_number_of_failur
 
 
 def test_a_damaged_backup_is_remembered_through_any_number_of_drills_that_could_not_run() -> None:
-    around = BackupContext(
+    context = BackupContext(
         namespace="prod", name="orders", now=FIVE, cluster_object=None, cluster=None, defaults=None, backups=(),
         restores=(), schedules=(), proven=(),
     )  # fmt: skip
@@ -285,13 +283,15 @@ def test_a_damaged_backup_is_remembered_through_any_number_of_drills_that_could_
         ended = FinishedDrill(
             passed=reason == "Passed", backup="b", reason=reason, message="", started=FIVE, scheduled=FIVE
         )
-        found["status"] |= drill_status(found, DrillPlan(ended=ended), around, None, None)
+        found["status"] |= drill_status(found, DrillPlan(ended=ended), context, None, None)
     assert [d["reason"] for d in found["status"]["drills"]] == ["TimedOut"] * (KEPT - 2) + ["EmptyBackup", "Passed"]
 
 
-@pytest.mark.parametrize(("asked", "planned", "told"), [(True, True, True), (False, True, False), (False, False, True)])
-async def test_a_failed_drill_is_forgotten_when_drills_are_given_up_but_one_by_hand(
-    monkeypatch: pytest.MonkeyPatch, asked: bool, planned: bool, told: bool
+@pytest.mark.parametrize(
+    ("asked", "planned", "reported"), [(True, True, True), (False, True, False), (False, False, True)]
+)
+async def test_disabling_drills_clears_a_scheduled_failure_but_not_a_manual_one(
+    monkeypatch: pytest.MonkeyPatch, asked: bool, planned: bool, reported: bool
 ) -> None:
     monkeypatch.setattr(METRICS, "schedules", {})
     at = "2026-03-01T05:00:00Z"
@@ -299,27 +299,27 @@ async def test_a_failed_drill_is_forgotten_when_drills_are_given_up_but_one_by_h
     last |= {"scheduledFor": at} if planned else {}
     drilled = schedule(suspend=True, **({"drill": {"cron": "0 5 * * *"}} if asked else {}))
     drilled["status"] = {"lastDrill": last, "drills": [last]}
-    aims = cluster()
-    aims["spec"]["objectives"] = {"rto": "1h"}
-    there = Namespace(aims, drilled)
-    await reconcile_schedule(Key("BackupSchedule", "prod", "nightly"), there.env())
-    status = there.found["BackupSchedule", "nightly"]["status"]
+    with_objectives = cluster()
+    with_objectives["spec"]["objectives"] = {"rto": "1h"}
+    namespace = Namespace(with_objectives, drilled)
+    await reconcile_schedule(Key("BackupSchedule", "prod", "nightly"), namespace.env())
+    status = namespace.found["BackupSchedule", "nightly"]["status"]
     assert status["lastDrill"] == last
-    assert ("Restorable" in {c["type"] for c in status["conditions"]}) == told
-    assert ("matriarch_drill_failed" in METRICS.schedules["prod", "orders", "nightly"]) == told
-    (met,) = objectives.evaluate_objectives(await gather("prod", "orders", there.env())).conditions
-    assert met.reason == ("DrillFailed" if told else "NotDrilled")
+    assert ("Restorable" in {c["type"] for c in status["conditions"]}) == reported
+    assert ("matriarch_drill_failed" in METRICS.schedules["prod", "orders", "nightly"]) == reported
+    (met,) = objectives.evaluate_objectives(await gather("prod", "orders", namespace.env())).conditions
+    assert met.reason == ("DrillFailed" if reported else "NotDrilled")
 
 
 @pytest.mark.parametrize(
-    ("system", "reaches", "behind"), [(SYSTEM, "0/5000000", 7), ("7000000000000000000", None, None)]
+    ("system", "archived_to", "behind"), [(SYSTEM, "0/5000000", 7), ("7000000000000000000", None, None)]
 )
-async def test_what_the_cluster_archives_says_nothing_of_the_archive_before_a_restore_in_place(
-    system: str, reaches: str | None, behind: int | None
+async def test_current_archive_position_is_not_applied_to_a_backup_of_replaced_data(
+    system: str, archived_to: str | None, behind: int | None
 ) -> None:
-    files = backup(1, folder=f"prod/orders-{system}")
+    physical = backup(1, folder=f"prod/orders-{system}")
     archiving = cluster(walArchive={"store": "near"})
-    files["spec"]["method"] = "physical"
+    physical["spec"]["method"] = "physical"
     archiving["status"] |= {
         "walArchive": {"lastLsn": "0/5000000", "pending": 1, "oldestPendingSeconds": 7},
         "conditions": [
@@ -328,13 +328,15 @@ async def test_what_the_cluster_archives_says_nothing_of_the_archive_before_a_re
     }
     asked = schedule(suspend=True, method="physical")
     asked["metadata"]["annotations"] = {"matriarch.dev/drill": "1"}
-    asked["status"]["retention"] = {"after": files["metadata"]["uid"], "finishedAt": "2026-03-10T02:00:00Z"}
-    login = {"ACCESS_KEY_ID": "YQ==", "SECRET_ACCESS_KEY": "YQ=="}
-    there = Namespace(archiving, asked, files, {"kind": "Secret", "metadata": {"name": "s3"}, "data": login})
-    for _ in range(2):  # it is written down, and then made
-        await reconcile_schedule(Key("BackupSchedule", "prod", "nightly"), there.env())
-    told = there.task().drill
-    assert told is not None
-    assert (told.archive, told.archived_to) == (True, reaches)
-    active = there.found["BackupSchedule", "nightly"]["status"]["drill"]["active"]
+    asked["status"]["retention"] = {"after": physical["metadata"]["uid"], "finishedAt": "2026-03-10T02:00:00Z"}
+    credentials = {"ACCESS_KEY_ID": "YQ==", "SECRET_ACCESS_KEY": "YQ=="}
+    namespace = Namespace(
+        archiving, asked, physical, {"kind": "Secret", "metadata": {"name": "s3"}, "data": credentials}
+    )
+    for _ in range(2):  # the first reconcile records the drill, and the second creates its Job
+        await reconcile_schedule(Key("BackupSchedule", "prod", "nightly"), namespace.env())
+    task = namespace.task().drill
+    assert task is not None
+    assert (task.archive, task.archived_to) == (True, archived_to)
+    active = namespace.found["BackupSchedule", "nightly"]["status"]["drill"]["active"]
     assert active.get("archiveBehindSeconds") == behind

@@ -1,4 +1,4 @@
-"""A Restore of a physical backup in place, step by step: nothing is replaced before all of it is there."""
+"""The steps of an in-place physical Restore. Nothing is replaced until the restored data is complete."""
 
 from __future__ import annotations
 
@@ -44,15 +44,11 @@ def test_the_steps_of_a_recovery_in_place() -> None:
     skipped = at(RestoreStep.SAFETY, skip_safety=True, target=replace(TARGET, ready=False))
     assert (skipped.step, skipped.create_safety) == (RestoreStep.STOP, False)
     assert at(RestoreStep.STOP, hold=LEADS, room=10, size=10).suspend
-    assert at(RestoreStep.STOP, hold=LEADS, room=None, size=10).suspend, (
-        "an agent that does not answer is not asked twice"
-    )
+    assert at(RestoreStep.STOP, hold=LEADS, room=None, size=10).suspend, "unknown free space does not block the restore"
     old = at(RestoreStep.STOP, hold=LEADS, unaware=("orders-3",))
     assert (old.step, old.verdict.reason, acts(old)) == (RestoreStep.STOP, "AgentsNotReady", False)
     gone = replace(COUNTS, restore="r0", lost=True, instance="orders-3", volume=True)
-    assert at(RestoreStep.STOP, hold=gone, skip_safety=True).suspend, (
-        "what another Restore brought was lost with its volume"
-    )
+    assert at(RestoreStep.STOP, hold=gone, skip_safety=True).suspend, "another Restore's data was lost with its volume"
     stops = at(RestoreStep.STOP, hold=SUSPENDED, pods=("orders-1",), step_started=NOW - HOUR, stopping_since=None)
     assert (stops.step, acts(stops)) == (RestoreStep.STOP, False)
     assert "orders-1" in stops.verdict.message
@@ -63,9 +59,9 @@ def test_the_steps_of_a_recovery_in_place() -> None:
     assert made.make_job is RestoreStep.RESTORE
     assert at(RestoreStep.RESTORE, hold=SUSPENDED, work=work(JobState.SUCCEEDED, result=OK)).step is RestoreStep.START
     assert at(RestoreStep.START, hold=SUSPENDED).lift
-    assert not acts(at(RestoreStep.START, hold=COUNTS)), "its status may be of before"
+    assert not acts(at(RestoreStep.START, hold=COUNTS)), "the cluster's status may be stale"
     late = at(RestoreStep.START, hold=NEWER, target=replace(TARGET, system="7"))
-    assert (late.phase, acts(late)) == (Phase.RUNNING, False), "its status is of before"
+    assert (late.phase, acts(late)) == (Phase.RUNNING, False), "the cluster's status is stale"
     assert at(RestoreStep.START, hold=NEWER, target=replace(TARGET, system="8")).step is RestoreStep.OPEN
     done = at(RestoreStep.START_APPLICATION, hold=NEWER, target=replace(TARGET, system="8"))
     assert done.phase is Phase.COMPLETE
@@ -75,7 +71,7 @@ def test_the_steps_of_a_recovery_in_place() -> None:
     assert "remain in the folder prod/orders-7 of the backup stores" in left.verdict.message
 
 
-def test_a_controller_that_was_away_takes_nothing_from_the_time_to_start() -> None:
+def test_controller_downtime_does_not_count_against_the_start_timeout() -> None:
     plan = plan_restore(facts(Mode.REPLACE, RestoreStep.START, system="8", hold=SUSPENDED))
     long_ago = {"name": str(RestoreStep.START), "state": "running", "startedAt": "2020-01-01T00:00:00Z"}
     restore = {"metadata": {"name": "back"}, "status": {"steps": [long_ago]}}
@@ -84,7 +80,7 @@ def test_a_controller_that_was_away_takes_nothing_from_the_time_to_start() -> No
     assert start["startedAt"] == rfc3339(NOW)
 
 
-def test_a_cluster_with_bad_pages_is_restored_and_its_safety_backup_not_taken_for_good() -> None:
+def test_suspect_safety_backup_is_reported_but_does_not_stop_the_restore() -> None:
     status = {"phase": "Complete", "physical": {"pages": "suspect"}}
     safety = backup_outcome("safety", {"kind": "Backup", "metadata": {"name": "back-before"}, "status": status})
     plan = plan_restore(facts(Mode.REPLACE, RestoreStep.SAFETY, safety=safety))
@@ -93,15 +89,20 @@ def test_a_cluster_with_bad_pages_is_restored_and_its_safety_backup_not_taken_fo
         {"name": str(step), "state": str(state)} for step, state in before(Mode.REPLACE, RestoreStep.SAFETY).items()
     ]
     status = {"steps": steps}
-    for now in (plan, plan_restore(facts(Mode.REPLACE, RestoreStep.STOP, hold=SUSPENDED))):  # it stays
+    for current_plan in (
+        plan,
+        plan_restore(facts(Mode.REPLACE, RestoreStep.STOP, hold=SUSPENDED)),
+    ):  # the message persists
         restore = {"metadata": {"name": "back"}, "status": status}
-        status = restore_status(restore, now, Mode.REPLACE, now=NOW, job=None, safety="back-before", report=None)
-        (said,) = (step["message"] for step in status["steps"] if "message" in step)
-        assert "Pages of the safety backup back-before failed" in said
+        status = restore_status(
+            restore, current_plan, Mode.REPLACE, now=NOW, job=None, safety="back-before", report=None
+        )
+        (message,) = (step["message"] for step in status["steps"] if "message" in step)
+        assert "Pages of the safety backup back-before failed" in message
     served = replace(TARGET, system="8")
     done = plan_restore(facts(Mode.REPLACE, RestoreStep.START_APPLICATION, hold=NEWER, target=served, safety=safety))
     assert done.phase is Phase.COMPLETE
-    assert said in done.verdict.message
+    assert message in done.verdict.message
 
 
 @pytest.mark.parametrize(
@@ -128,7 +129,7 @@ def test_a_cluster_with_bad_pages_is_restored_and_its_safety_backup_not_taken_fo
         pytest.param(
             facts(Mode.REPLACE, RestoreStep.STOP, hold=SUSPENDED, pods=("orders-3",), stopping_since=NOW - HOUR),
             "InstancesDoNotStop",
-            id="a node that is away",
+            id="unavailable node",
         ),
         pytest.param(
             facts(Mode.REPLACE, RestoreStep.STOP, hold=LEADS, unaware=("orders-3",), step_started=NOW - HOUR),
@@ -138,7 +139,7 @@ def test_a_cluster_with_bad_pages_is_restored_and_its_safety_backup_not_taken_fo
         pytest.param(
             facts(Mode.REPLACE, RestoreStep.RESTORE, hold=LEADS, work=work(JobState.ACTIVE)),
             "HoldLost",
-            id="somebody leads",
+            id="a primary holds the Lease",
         ),
         pytest.param(
             facts(
@@ -149,7 +150,7 @@ def test_a_cluster_with_bad_pages_is_restored_and_its_safety_backup_not_taken_fo
                 work=work(JobState.ACTIVE, job={"waiting": "no node", "pending": HOUR}),
             ),
             "PodWaiting",
-            id="the node of the volume is away",
+            id="volume's node is unavailable",
         ),
         pytest.param(
             facts(
@@ -170,7 +171,7 @@ def test_a_cluster_with_bad_pages_is_restored_and_its_safety_backup_not_taken_fo
         pytest.param(
             facts(Mode.REPLACE, RestoreStep.RESTORE, hold=SUSPENDED, work=work(None, made=3)),
             "JobVanished",
-            id="it vanishes",
+            id="the Job vanishes",
         ),
         pytest.param(
             facts(Mode.REPLACE, RestoreStep.START, hold=LEADS, system="8"), "HoldLost", id="a Lease from an older copy"
@@ -186,11 +187,11 @@ def test_a_recovery_in_place_that_fails_has_replaced_nothing(given: RestoreFacts
 
 
 @pytest.mark.parametrize(
-    ("room", "step"), [((1 << 30) - 1, RestoreStep.VERIFY), (1 << 30, RestoreStep.STOP_APPLICATION)]
+    ("free_bytes", "step"), [((1 << 30) - 1, RestoreStep.VERIFY), (1 << 30, RestoreStep.STOP_APPLICATION)]
 )
-def test_a_full_volume_is_found_before_anybody_is_stopped_or_refused(room: int, step: RestoreStep) -> None:
+def test_full_volume_is_detected_before_clients_are_affected(free_bytes: int, step: RestoreStep) -> None:
     done = work(JobState.SUCCEEDED, result=replace(OK, least=1 << 30))
-    plan = plan_restore(facts(Mode.REPLACE, RestoreStep.VERIFY, hold=LEADS, room=room, work=done))
+    plan = plan_restore(facts(Mode.REPLACE, RestoreStep.VERIFY, hold=LEADS, room=free_bytes, work=done))
     assert plan.step is step
     if step is RestoreStep.VERIFY:
         assert (plan.phase, plan.verdict.reason) == (Phase.FAILED, "NoRoom")
@@ -199,21 +200,21 @@ def test_a_full_volume_is_found_before_anybody_is_stopped_or_refused(room: int, 
         assert RestoreStep.STOP_APPLICATION not in plan.steps
 
 
-def test_a_cluster_that_does_not_start_on_what_was_restored_is_told_where_the_rest_is() -> None:
+def test_failed_start_reports_that_the_replaced_data_is_kept() -> None:
     at = facts(Mode.REPLACE, RestoreStep.START, hold=COUNTS, system="8", step_started=NOW - READY_WITHIN - MINUTE)
     plan = plan_restore(at)
     assert (plan.phase, plan.verdict.reason) == (Phase.FAILED, "ClusterNotReady")
     assert "replaced data is kept" in plan.verdict.message
 
 
-def test_a_restore_in_place_is_not_over_while_large_replicas_are_copied() -> None:
-    waits = replace(TARGET, system="7", ready=False)
-    at = facts(Mode.REPLACE, RestoreStep.START, hold=NEWER, system="8", step_started=NOW - 3 * HOUR, target=waits)
+def test_in_place_restore_keeps_running_while_large_replicas_are_cloned() -> None:
+    unready = replace(TARGET, system="7", ready=False)
+    at = facts(Mode.REPLACE, RestoreStep.START, hold=NEWER, system="8", step_started=NOW - 3 * HOUR, target=unready)
     assert plan_restore(at).phase is Phase.RUNNING
     assert plan_restore(replace(at, step_started=NOW - 25 * HOUR)).phase is Phase.FAILED
 
 
-def test_a_cluster_that_is_deleted_when_its_new_data_counts_is_told_so() -> None:
+def test_deletion_after_the_commit_reports_that_the_data_was_replaced() -> None:
     for hold in (COUNTS, NEWER):
         plan = plan_restore(facts(Mode.REPLACE, RestoreStep.START, hold=hold, system="8", target=None))
         assert (plan.phase, plan.verdict.reason) == (Phase.FAILED, "TargetDeleted")
@@ -222,11 +223,11 @@ def test_a_cluster_that_is_deleted_when_its_new_data_counts_is_told_so() -> None
     assert "Nothing was restored" in before.verdict.message
 
 
-def test_what_another_restore_is_about_is_not_taken_over() -> None:
-    for hold, says in (
+def test_hold_of_another_restore_is_not_taken_over() -> None:
+    for hold, fragment in (
         (replace(SUSPENDED, restore="r0"), "has suspended orders"),
         (replace(COUNTS, restore="r0"), "is starting on"),
     ):
         plan = plan_restore(facts(Mode.REPLACE, RestoreStep.STOP, hold=hold))
         assert (plan.phase, plan.verdict.reason, acts(plan)) == (Phase.FAILED, "AnotherRestore", False)
-        assert says in plan.verdict.message
+        assert fragment in plan.verdict.message

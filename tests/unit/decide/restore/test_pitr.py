@@ -24,7 +24,7 @@ def at(minutes: float) -> datetime:
     return NOON + timedelta(minutes=minutes)
 
 
-MADE = BaseBackup(id="b", timeline=1, stop=2 * SEG + 500, finished=NOON)
+BACKUP = BaseBackup(id="b", timeline=1, stop=2 * SEG + 500, finished=NOON)
 # 1 → 4 (numbers 2 and 3 were claimed and never used) → 6, in the middle of segments
 LINE_4 = (Switch(4, 1, 4 * SEG + 10),)
 LINE_6 = (*LINE_4, Switch(6, 4, 6 * SEG + 10))
@@ -40,27 +40,31 @@ FAILED_OVER = archive((1, range(1, 4)), (4, (4, 5)), (6, (6, 7)), histories={4: 
 
 
 @pytest.mark.parametrize(
-    ("found", "made", "timeline", "end"),
+    ("found", "backup", "timeline", "end"),
     [
-        pytest.param(archive(), MADE, 1, MADE.stop, id="nothing is archived yet"),
-        pytest.param(ONE, MADE, 1, 5 * SEG, id="one timeline"),
-        pytest.param(FAILED_OVER, MADE, 6, 8 * SEG, id="two failovers with a gap in their numbers"),
+        pytest.param(archive(), BACKUP, 1, BACKUP.stop, id="nothing is archived yet"),
+        pytest.param(ONE, BACKUP, 1, 5 * SEG, id="one timeline"),
+        pytest.param(FAILED_OVER, BACKUP, 6, 8 * SEG, id="two failovers with a gap in their numbers"),
         pytest.param(
-            archive((1, range(1, 9)), (4, (4, 5)), histories={4: LINE_4}), MADE, 4, 6 * SEG, id="a deposed one went on"
+            archive((1, range(1, 9)), (4, (4, 5)), histories={4: LINE_4}),
+            BACKUP,
+            4,
+            6 * SEG,
+            id="deposed primary kept writing",
         ),
         pytest.param(
             archive((1, range(1, 9)), histories={2: (Switch(2, 1, SEG + 5),)}),
-            MADE,
+            BACKUP,
             1,
             9 * SEG,
             id="a promotion before the backup's end that wrote nothing",
         ),
         pytest.param(
             archive((1, range(1, 4)), (2, (1, 2)), (4, (4, 5)), histories={2: (Switch(2, 1, SEG + 5),), 4: LINE_4}),
-            MADE,
+            BACKUP,
             4,
             6 * SEG,
-            id="a timeline that left before the backup's end and was given up itself",
+            id="abandoned timeline that forked before the backup's end",
         ),
         pytest.param(
             FAILED_OVER,
@@ -70,35 +74,35 @@ FAILED_OVER = archive((1, range(1, 4)), (4, (4, 5)), (6, (6, 7)), histories={4: 
             id="a later backup",
         ),
         pytest.param(
-            archive((1, range(1, 4)), histories={4: LINE_4}), MADE, 4, 4 * SEG, id="its WAL is not stored yet"
+            archive((1, range(1, 4)), histories={4: LINE_4}), BACKUP, 4, 4 * SEG, id="its WAL is not stored yet"
         ),
     ],
 )
-def test_the_newest_timeline_that_came_out_of_the_backup(
-    found: Archive, made: BaseBackup, timeline: int, end: int
+def test_latest_follows_the_newest_timeline_descending_from_the_backup(
+    found: Archive, backup: BaseBackup, timeline: int, end: int
 ) -> None:
-    chosen = route(made, found, Target("latest"))
+    chosen = route(backup, found, Target("latest"))
     assert isinstance(chosen, Route), chosen
     assert (chosen.timeline, chosen.end) == (timeline, end)
 
 
-HOLE = archive((1, (2, 3, 5)))
-# The older timeline's segment of the switch is there, which goes on past it, and the newer one's is not.
+GAP = archive((1, (2, 3, 5)))
+# The segment of the switch is archived on the old timeline, where it continues past the fork, but not on the new one.
 FORK = archive((1, range(1, 9)), histories={4: LINE_4})
 LATER = archive((1, range(1, 5)), (4, (5,)), histories={4: LINE_4})
 BORDER = archive((1, range(1, 5)), histories={4: (Switch(4, 1, 4 * SEG),)})
-# There was a failover, and how it came about is gone; the deposed primary's own WAL goes on past it.
+# The history file of a failover is missing, and the deposed primary's WAL continues past the fork.
 NO_HISTORY = archive((1, range(1, 9)), (4, (4, 5)))
-# The newest timeline began before the backup's end; its first WAL was stored at minute 6, the backup's goes on.
-LEFT = archive((1, range(1, 9)), (2, (6, 7)), histories={2: (Switch(2, 1, 2 * SEG + 400),)})
-LEFT_TWICE = archive(
+# The newest timeline forked before the backup's end and first archived at minute 6. The backup's timeline continues.
+ABANDONED = archive((1, range(1, 9)), (2, (6, 7)), histories={2: (Switch(2, 1, 2 * SEG + 400),)})
+ABANDONED_TWICE = archive(
     (1, range(1, 9)), (2, (6,)), (3, (7,)), histories={3: (Switch(2, 1, 2 * SEG + 400), Switch(3, 2, 7 * SEG))}
 )
 NO_SECOND_HISTORY = archive((1, range(1, 4)), (4, (4, 5, 6)), (6, (6, 7)), histories={4: LINE_4})
 
 
 @pytest.mark.parametrize(
-    ("found", "kind", "value", "reason", "says"),
+    ("found", "kind", "value", "reason", "fragment"),
     [
         (ONE, "time", at(3).isoformat(), None, ""),
         (ONE, "time", NOON.isoformat(), None, ""),
@@ -112,9 +116,9 @@ NO_SECOND_HISTORY = archive((1, range(1, 4)), (4, (4, 5, 6)), (6, (6, 7)), histo
         (ONE, "xid", "1234", None, ""),
         (ONE, "name", "before release", None, ""),
         (ONE, "immediate", "", None, ""),
-        (HOLE, "latest", "", "WalMissing", "000000010000000000000004 is not in the archive"),
-        (HOLE, "time", at(3).isoformat(), None, ""),
-        (HOLE, "time", at(4).isoformat(), "TargetTooLate", "000000010000000000000004 is not in the archive"),
+        (GAP, "latest", "", "WalMissing", "000000010000000000000004 is not in the archive"),
+        (GAP, "time", at(3).isoformat(), None, ""),
+        (GAP, "time", at(4).isoformat(), "TargetTooLate", "000000010000000000000004 is not in the archive"),
         (FORK, "latest", "", "WalMissing", "000000040000000000000004 is not in the archive yet"),
         (FORK, "xid", "1234", "WalMissing", "to 0/4000000 on timeline 4"),
         (FORK, "name", "before release", "WalMissing", ""),
@@ -134,29 +138,35 @@ NO_SECOND_HISTORY = archive((1, range(1, 4)), (4, (4, 5, 6)), (6, (6, 7)), histo
         (NO_HISTORY, "immediate", "", None, ""),
         (NO_SECOND_HISTORY, "latest", "", "WalMissing", "00000006.history is not in the archive"),
         (NO_SECOND_HISTORY, "lsn", "0/6000000", None, ""),
-        (LEFT, "latest", "", "TargetTooLate", "ended before 0/2000190 on timeline 1, or one from timeline 2 or later"),
-        (LEFT, "time", at(6).isoformat(), "TargetTooLate", "specify an LSN up to 0/9000000 on timeline 1"),
-        (LEFT, "time", at(-1).isoformat(), "TargetTooEarly", "use an earlier backup"),
-        (LEFT, "time", at(5.9).isoformat(), None, ""),
-        (LEFT, "lsn", "0/8000000", None, ""),
-        (LEFT, "name", "before release", None, ""),
-        (LEFT, "immediate", "", None, ""),
-        (LEFT_TWICE, "latest", "", "TargetTooLate", "timeline 2 forked from timeline 1 at 0/2000190"),
-        (LEFT_TWICE, "time", at(6).isoformat(), "TargetTooLate", "timeline 2 forked from timeline 1"),
+        (
+            ABANDONED,
+            "latest",
+            "",
+            "TargetTooLate",
+            "ended before 0/2000190 on timeline 1, or one from timeline 2 or later",
+        ),
+        (ABANDONED, "time", at(6).isoformat(), "TargetTooLate", "specify an LSN up to 0/9000000 on timeline 1"),
+        (ABANDONED, "time", at(-1).isoformat(), "TargetTooEarly", "use an earlier backup"),
+        (ABANDONED, "time", at(5.9).isoformat(), None, ""),
+        (ABANDONED, "lsn", "0/8000000", None, ""),
+        (ABANDONED, "name", "before release", None, ""),
+        (ABANDONED, "immediate", "", None, ""),
+        (ABANDONED_TWICE, "latest", "", "TargetTooLate", "timeline 2 forked from timeline 1 at 0/2000190"),
+        (ABANDONED_TWICE, "time", at(6).isoformat(), "TargetTooLate", "timeline 2 forked from timeline 1"),
         (archive((1, range(1, 9)), (4, (1,))), "latest", "", None, ""),  # it began before the backup's end
     ],
 )
-def test_what_cannot_be_reached_is_refused_with_what_can(
-    found: Archive, kind: Kind, value: str, reason: str | None, says: str
+def test_unreachable_target_is_refused_with_the_reachable_range(
+    found: Archive, kind: Kind, value: str, reason: str | None, fragment: str
 ) -> None:
-    chosen = route(MADE, found, Target(kind, value))
+    chosen = route(BACKUP, found, Target(kind, value))
     assert (chosen.reason if isinstance(chosen, Verdict) else None) == reason
     if isinstance(chosen, Verdict):
-        assert says in chosen.message
+        assert fragment in chosen.message
 
 
 @pytest.mark.parametrize(
-    ("kind", "value", "says"),
+    ("kind", "value", "fragment"),
     [
         ("time", "2026-03-01T12:00:00", "has no zone"),
         ("time", "yesterday", "is not a time"),
@@ -168,14 +178,14 @@ def test_what_cannot_be_reached_is_refused_with_what_can(
         ("latest", "x", "takes no value"),
     ],
 )
-def test_a_target_is_understood_or_refused(kind: Kind, value: str, says: str) -> None:
-    with pytest.raises(ValueError, match=says):
+def test_malformed_target_is_rejected(kind: Kind, value: str, fragment: str) -> None:
+    with pytest.raises(ValueError, match=fragment):
         Target(kind, value)
 
 
 @given(st.lists(st.integers(0, 3), min_size=1, max_size=6), st.data())
-def test_a_hole_is_never_passed(lengths: list[int], data: st.DataObject) -> None:
-    """A line of timelines, each of some segments; with one segment taken away the end is that segment."""
+def test_route_never_crosses_a_wal_gap(lengths: list[int], data: st.DataObject) -> None:
+    """In a chain of timelines with one segment removed, the route ends at that segment."""
     line: list[Switch] = []
     segments: list[tuple[int, int]] = []
     number = 2
@@ -186,15 +196,15 @@ def test_a_hole_is_never_passed(lengths: list[int], data: st.DataObject) -> None
         number += length
     histories = {s.timeline: tuple(line[: i + 1]) for i, s in enumerate(line)}
     whole = Archive(histories=histories, segments=dict.fromkeys(segments, at(1)))
-    chosen = route(MADE, whole, Target("latest"))
+    chosen = route(BACKUP, whole, Target("latest"))
     assert isinstance(chosen, Route)
     assert (chosen.timeline, chosen.end) == (len(lengths), (number + 1) * SEG)
-    gone = data.draw(st.sampled_from(sorted({n for _, n in segments})))
-    less = Archive(histories=histories, segments={(t, n): at(1) for t, n in segments if n != gone})
-    lost = route(MADE, less, Target("latest"))
+    removed = data.draw(st.sampled_from(sorted({n for _, n in segments})))
+    incomplete = Archive(histories=histories, segments={(t, n): at(1) for t, n in segments if n != removed})
+    lost = route(BACKUP, incomplete, Target("latest"))
     if isinstance(lost, Route):
-        assert not any(n > gone and t == len(lengths) for t, n in segments)
-        assert lost.end == max(MADE.stop, gone * SEG)
+        assert not any(n > removed and t == len(lengths) for t, n in segments)
+        assert lost.end == max(BACKUP.stop, removed * SEG)
     else:
         assert lost.reason == "WalMissing"
 
@@ -210,16 +220,16 @@ LATER = BaseBackup(id="c", timeline=1, stop=8 * SEG, finished=at(60))
         (Target("immediate"), LATER),
         (Target("xid", "800"), LATER),
         (Target("time", at(60).isoformat()), LATER),
-        (Target("time", at(59).isoformat()), MADE),
+        (Target("time", at(59).isoformat()), BACKUP),
         (Target("time", at(-1).isoformat()), EARLY),
         (Target("time", at(-61).isoformat()), None),
         (Target("lsn", "0/8000000"), LATER),
-        (Target("lsn", "0/7FFFFFF"), MADE),
+        (Target("lsn", "0/7FFFFFF"), BACKUP),
         (Target("lsn", "0/1"), None),
     ],
 )
-def test_the_newest_backup_that_ended_before_the_target(target: Target, chosen: BaseBackup | None) -> None:
-    assert newest_before([MADE, LATER, EARLY], target, ONE) == chosen
+def test_newest_backup_that_ended_before_the_target_is_chosen(target: Target, chosen: BaseBackup | None) -> None:
+    assert newest_before([BACKUP, LATER, EARLY], target, ONE) == chosen
     assert newest_before([], target, ONE) is None
 
 
@@ -230,94 +240,94 @@ def test_the_newest_backup_that_ended_before_the_target(target: Target, chosen: 
         (Target("xid", "800"), EARLY),
         (Target("lsn", "0/7000000"), EARLY),
         (Target("time", at(7).isoformat()), EARLY),
-        (Target("time", at(5).isoformat()), MADE),  # what was there at that moment
+        (Target("time", at(5).isoformat()), BACKUP),  # its timeline was still current at that time
     ],
 )
-def test_a_backup_that_the_newest_timeline_left_behind_is_passed_over(target: Target, chosen: BaseBackup) -> None:
-    assert newest_before([MADE, EARLY], target, LEFT) == chosen
-    assert newest_before([MADE], target, LEFT) == MADE  # and says itself what is wrong
+def test_backup_on_an_abandoned_timeline_is_skipped(target: Target, chosen: BaseBackup) -> None:
+    assert newest_before([BACKUP, EARLY], target, ABANDONED) == chosen
+    assert newest_before([BACKUP], target, ABANDONED) == BACKUP  # routing from it then reports the problem
 
 
-def test_a_time_to_which_only_the_newest_timeline_leads_is_reached_by_it() -> None:
-    """The old timeline has no WAL behind the backup, and the first of the new one was stored later."""
+def test_time_reachable_only_on_the_newest_timeline_selects_its_base_backup() -> None:
+    """The old timeline has no WAL after the backup, and the new one archived its first segment after the target."""
     found = archive((1, (1,)), (2, range(2, 8)), histories={2: (Switch(2, 1, 2 * SEG + 400),)})
-    assert newest_before([MADE, EARLY], Target("time", at(1).isoformat()), found) == EARLY
+    assert newest_before([BACKUP, EARLY], Target("time", at(1).isoformat()), found) == EARLY
 
 
 @pytest.mark.parametrize(
     ("target", "end"),
     [
         (Target("latest"), 5 * SEG),
-        (Target("immediate"), MADE.stop),
+        (Target("immediate"), BACKUP.stop),
         (Target("lsn", "0/3000148"), 3 * SEG + 0x148),
         (Target("time", at(2.5).isoformat()), 4 * SEG),
         (Target("time", at(4).isoformat()), 5 * SEG),
         (Target("xid", "800"), 5 * SEG),
     ],
 )
-def test_how_much_there_is_to_replay(target: Target, end: int) -> None:
-    found = route(MADE, ONE, target)
+def test_expected_end_of_replay_for_each_target(target: Target, end: int) -> None:
+    found = route(BACKUP, ONE, target)
     assert isinstance(found, Route)
-    assert expected_end(MADE, ONE, found, target) == end
+    assert expected_end(BACKUP, ONE, found, target) == end
 
 
-def test_a_replay_that_ended_before_the_last_segment_left_something_out() -> None:
-    way = Route(timeline=1, end=9 * SEGMENT_SIZE, until=datetime(2026, 3, 1, tzinfo=UTC))
-    assert way.goes_on_after(8 * SEGMENT_SIZE - 1)
-    assert not way.goes_on_after(8 * SEGMENT_SIZE)
-    assert not way.goes_on_after(9 * SEGMENT_SIZE)
+def test_replay_that_ends_before_the_last_segment_is_incomplete() -> None:
+    chosen = Route(timeline=1, end=9 * SEGMENT_SIZE, until=datetime(2026, 3, 1, tzinfo=UTC))
+    assert chosen.goes_on_after(8 * SEGMENT_SIZE - 1)
+    assert not chosen.goes_on_after(8 * SEGMENT_SIZE)
+    assert not chosen.goes_on_after(9 * SEGMENT_SIZE)
 
 
 @pytest.mark.parametrize(
     ("found", "written", "reason"),
     [
-        pytest.param(ONE, None, "TargetTooLate", id="nobody vouches for it"),
-        pytest.param(ONE, Written(1, 5 * SEG), None, id="all of it is archived"),
-        pytest.param(ONE, Written(1, 4 * SEG + 7), None, id="and more"),
-        pytest.param(ONE, Written(1, 5 * SEG + 1), "TargetTooLate", id="not all of it yet"),
-        pytest.param(ONE, Written(4, 5 * SEG), "TargetTooLate", id="of a timeline that is not archived yet"),
-        pytest.param(HOLE, Written(1, 6 * SEG), "TargetTooLate", id="with a hole"),
+        pytest.param(ONE, None, "TargetTooLate", id="not confirmed by the source"),
+        pytest.param(ONE, Written(1, 5 * SEG), None, id="all WAL archived"),
+        pytest.param(ONE, Written(1, 4 * SEG + 7), None, id="more than needed archived"),
+        pytest.param(ONE, Written(1, 5 * SEG + 1), "TargetTooLate", id="not all archived yet"),
+        pytest.param(ONE, Written(4, 5 * SEG), "TargetTooLate", id="timeline not archived yet"),
+        pytest.param(GAP, Written(1, 6 * SEG), "TargetTooLate", id="gap"),
         pytest.param(FAILED_OVER, Written(6, 8 * SEG), None, id="on the newest timeline"),
-        pytest.param(FAILED_OVER, Written(1, 4 * SEG), None, id="a failover later"),
-        pytest.param(FAILED_OVER, Written(1, 4 * SEG + 11), "TargetTooLate", id="what a failover gave up"),
-        pytest.param(NO_HISTORY, Written(1, 5 * SEG), "TargetTooLate", id="who knows what followed"),
+        pytest.param(FAILED_OVER, Written(1, 4 * SEG), None, id="before a failover"),
+        pytest.param(FAILED_OVER, Written(1, 4 * SEG + 11), "TargetTooLate", id="WAL discarded by a failover"),
+        pytest.param(NO_HISTORY, Written(1, 5 * SEG), "TargetTooLate", id="missing history file"),
     ],
 )
-def test_a_time_after_the_newest_wal_where_its_source_says_what_there_was(
+def test_time_after_the_newest_wal_needs_a_position_confirmed_by_the_source(
     found: Archive, written: Written | None, reason: str | None
 ) -> None:
-    chosen = route(MADE, found, Target("time", at(60).isoformat()), written)
+    chosen = route(BACKUP, found, Target("time", at(60).isoformat()), written)
     assert (chosen.reason if isinstance(chosen, Verdict) else None) == reason
 
 
 @pytest.mark.parametrize(
     ("timeline", "refused"),
     [
-        pytest.param(2, False, id="of before the backup: nobody asks for it"),
+        pytest.param(2, False, id="older than the backup and not needed"),
         pytest.param(4, True, id="the backup's own"),
-        pytest.param(6, True, id="it may be the one that counts"),
+        pytest.param(6, True, id="possibly the current timeline"),
     ],
 )
-def test_a_history_that_cannot_be_read_stops_what_needs_it(timeline: int, refused: bool) -> None:
+def test_unreadable_history_blocks_only_recoveries_that_need_it(timeline: int, refused: bool) -> None:
     damaged = Verdict(Readiness.STALLED, "ObjectCorrupt", "It is damaged.")
     lines = {t: line for t, line in FAILED_OVER.histories.items() if t != timeline}
     found = replace(FAILED_OVER, histories=lines, unread={timeline: damaged})
-    made = BaseBackup(id="b", timeline=4, stop=5 * SEG, finished=at(5))
-    assert (route(made, found, Target("latest")) == damaged) == refused
-    assert route(MADE, found, Target("latest")) == damaged
+    backup = BaseBackup(id="b", timeline=4, stop=5 * SEG, finished=at(5))
+    assert (route(backup, found, Target("latest")) == damaged) == refused
+    assert route(BACKUP, found, Target("latest")) == damaged
 
 
 @pytest.mark.parametrize(
     ("found", "reason"),
     [
-        pytest.param(HOLE, None, id="its cluster was lost while it stored the file"),
-        pytest.param(archive((1, (2, 3, 5, 30))), "WalMissing", id="too long ago: it is lost for another reason"),
-        pytest.param(FORK, "WalMissing", id="the first of a timeline: what was given up would be replayed"),
-        pytest.param(NO_HISTORY, "WalMissing", id="who knows what followed"),
+        pytest.param(GAP, None, id="cluster lost during the upload"),
+        pytest.param(archive((1, (2, 3, 5, 30))), "WalMissing", id="gap too old for an interrupted upload"),
+        pytest.param(FORK, "WalMissing", id="first segment of a timeline: discarded WAL would be replayed"),
+        pytest.param(NO_HISTORY, "WalMissing", id="missing history file"),
     ],
 )
-def test_the_newest_may_end_before_a_file_that_never_came(found: Archive, reason: str | None) -> None:
-    chosen = route(MADE, found, Target("latest"), torn=True)
+def test_latest_may_end_before_a_segment_whose_upload_was_interrupted(found: Archive, reason: str | None) -> None:
+    chosen = route(BACKUP, found, Target("latest"), torn=True)
     assert (chosen.reason if isinstance(chosen, Verdict) else None) == reason
     if isinstance(chosen, Route):
         assert (chosen.end, chosen.lacks) == (4 * SEG, "000000010000000000000004")

@@ -1,4 +1,4 @@
-"""One Restore, step by step: what refuses it, what it waits for, and what a failure says."""
+"""The steps of a Restore: when it is refused, what it waits for, and how failures are reported."""
 
 from __future__ import annotations
 
@@ -35,13 +35,13 @@ from tests.unit.support.restore_world import (
     ("given", "reason"),
     [
         pytest.param(facts(target=TARGET), "TargetExists", id="a cluster of that name runs"),
-        pytest.param(facts(target=MADE), "TargetExists", id="even one that seems ours, before a step is noted"),
+        pytest.param(facts(target=MADE), "TargetExists", id="cluster looks like ours, but no step is recorded"),
         pytest.param(facts(leftover="PersistentVolumeClaim orders-1"), "TargetHasData", id="kept volumes"),
         pytest.param(facts(rival="other"), "AnotherRestore", id="two restores into one name"),
         pytest.param(
             facts(source=Verdict(Readiness.WORKING, "MissingBackup", "There is no Backup b."), later="other"),
             "AnotherRestore",
-            id="a mistyped source, corrected by another one",
+            id="mistyped source, superseded by another Restore",
         ),
         pytest.param(facts(Mode.IN_PLACE, confirmation=None), "NotConfirmed", id="not confirmed"),
         pytest.param(facts(Mode.IN_PLACE, confirmation="order"), "NotConfirmed", id="confirmed another name"),
@@ -61,7 +61,7 @@ from tests.unit.support.restore_world import (
         ),
     ],
 )
-def test_what_is_refused_is_refused_before_anything_is_done(given: RestoreFacts, reason: str) -> None:
+def test_refusal_happens_before_any_action(given: RestoreFacts, reason: str) -> None:
     plan = plan_restore(given)
     assert (plan.phase, plan.verdict.standing, plan.verdict.reason) == (Phase.FAILED, Readiness.STALLED, reason)
     assert plan.finished
@@ -78,13 +78,15 @@ def test_what_is_refused_is_refused_before_anything_is_done(given: RestoreFacts,
             id="source",
         ),
         pytest.param(facts(needs=(replace(KEY, found=None),)), "MissingSecret", id="key"),
-        pytest.param(facts(rival="other", rival_gives_way=True), "AnotherRestore", id="one with a mistyped source"),
+        pytest.param(
+            facts(rival="other", rival_gives_way=True), "AnotherRestore", id="competing Restore with a mistyped source"
+        ),
         pytest.param(facts(Mode.IN_PLACE, target=None), "MissingCluster", id="no cluster"),
         pytest.param(facts(Mode.IN_PLACE, target=replace(TARGET, ready=False)), "ClusterNotReady", id="no primary"),
         pytest.param(
             facts(Mode.IN_PLACE, operations=(Operation(BACKUP, "nightly-1"),)),
             "BackupInProgress",
-            id="a backup is at work",
+            id="backup running",
         ),
         pytest.param(
             facts(Mode.REPLACE, target=replace(TARGET, ready=False)), "ClusterNotReady", id="physical, no primary"
@@ -94,7 +96,7 @@ def test_what_is_refused_is_refused_before_anything_is_done(given: RestoreFacts,
         ),
     ],
 )
-def test_what_may_come_is_waited_for_but_not_for_ever(given: RestoreFacts, reason: str) -> None:
+def test_temporary_obstacle_is_awaited_until_a_timeout(given: RestoreFacts, reason: str) -> None:
     plan = plan_restore(given)
     assert (plan.phase, plan.verdict.reason) == (Phase.PENDING, reason)
     assert plan.requeue
@@ -103,7 +105,7 @@ def test_what_may_come_is_waited_for_but_not_for_ever(given: RestoreFacts, reaso
     assert (late.phase, late.verdict.reason) == (Phase.FAILED, reason)
 
 
-def test_a_backup_that_gets_on_is_waited_for_however_long_it_takes() -> None:
+def test_backup_is_awaited_as_long_as_it_makes_progress() -> None:
     given = facts(
         Mode.IN_PLACE,
         created=NOW - 9 * HOUR,
@@ -114,27 +116,29 @@ def test_a_backup_that_gets_on_is_waited_for_however_long_it_takes() -> None:
     assert (plan.phase, plan.verdict.reason) == (Phase.PENDING, "BackupInProgress")
     assert "for as long as it makes progress" in plan.verdict.message
     failover = replace(given, target=replace(TARGET, ready=False))
-    assert plan_restore(failover).phase is Phase.PENDING, "it ends no wait of nine hours"
+    assert plan_restore(failover).phase is Phase.PENDING, "a failover must not end a nine-hour wait"
     assert plan_restore(replace(failover, operations=())).phase is Phase.PENDING, (
-        "nor does one that made the backup fail"
+        "even if the failover made the backup fail"
     )
     itself = replace(given, source=Verdict(Readiness.WORKING, "BackupNotComplete", "Backup nightly-1 is at work."))
-    assert plan_restore(itself).phase is Phase.PENDING, "it is the one that is wanted"
+    assert plan_restore(itself).phase is Phase.PENDING, "the running backup is the source"
     assert plan_restore(replace(given, busy_heard=NOW - 61 * MINUTE)).phase is Phase.FAILED
-    assert plan_restore(replace(given, needs=(replace(KEY, found=None),))).phase is Phase.FAILED, "mistyped, hours ago"
+    assert plan_restore(replace(given, needs=(replace(KEY, found=None),))).phase is Phase.FAILED, (
+        "a missing key still times out"
+    )
     ahead = replace(given, busy_heard=NOW + 400 * 24 * HOUR)
-    assert plan_restore(ahead).phase is Phase.PENDING, "by the clock of its node"
+    assert plan_restore(ahead).phase is Phase.PENDING, "the backup's node has a fast clock"
 
 
 def test_the_steps_of_a_restore_into_a_new_cluster() -> None:
     assert plan_restore(facts()).steps == {RestoreStep.CHECK: StepState.DONE, RestoreStep.VERIFY: StepState.RUNNING}
-    assert plan_restore(facts(later="other")).step is RestoreStep.VERIFY, "the first come is served"
+    assert plan_restore(facts(later="other")).step is RestoreStep.VERIFY, "the earlier Restore wins"
     assert plan_restore(facts(step=RestoreStep.VERIFY)).make_job is RestoreStep.VERIFY
     verified = plan_restore(facts(step=RestoreStep.VERIFY, work=work(JobState.SUCCEEDED, result=OK)))
     assert verified.step is RestoreStep.CREATE
     assert plan_restore(facts(step=RestoreStep.CREATE)).create_cluster
-    made = plan_restore(facts(step=RestoreStep.CREATE, target=MADE, target_uid=None))
-    assert (made.step, made.note_target) == (RestoreStep.READY, "t1")
+    created = plan_restore(facts(step=RestoreStep.CREATE, target=MADE, target_uid=None))
+    assert (created.step, created.note_target) == (RestoreStep.READY, "t1")
     assert plan_restore(facts(step=RestoreStep.READY)).step is RestoreStep.RESTORE
     assert plan_restore(facts(step=RestoreStep.RESTORE)).make_job is RestoreStep.RESTORE
     done = plan_restore(facts(step=RestoreStep.RESTORE, work=work(JobState.SUCCEEDED, result=OK)))
@@ -151,7 +155,9 @@ def test_the_steps_of_a_restore_in_place() -> None:
     assert not acts(waiting)
     assert waiting.step is RestoreStep.SAFETY
     forged = plan_restore(facts(Mode.IN_PLACE, RestoreStep.CLOSE, safety=BackupOutcome(phase=Phase.COMPLETE)))
-    assert (forged.phase, forged.verdict.reason) == (Phase.FAILED, "SafetyBackupFailed"), "its name is known early"
+    assert (forged.phase, forged.verdict.reason) == (Phase.FAILED, "SafetyBackupFailed"), (
+        "a Backup that took the predictable name early is not trusted"
+    )
     safe = plan_restore(facts(Mode.IN_PLACE, RestoreStep.SAFETY, safety=BackupOutcome(phase=Phase.COMPLETE)))
     assert safe.step is RestoreStep.RESTORE
 
@@ -182,19 +188,19 @@ def test_the_steps_of_a_recovery() -> None:
 
 
 @pytest.mark.parametrize(
-    ("given", "reason", "says"),
+    ("given", "reason", "fragment"),
     [
         pytest.param(
             facts(Mode.RECOVER, RestoreStep.PREPARE, hold=replace(HELD, restore="other")),
             "TargetHasData",
             "may hold other data",
-            id="a Lease of somebody else",
+            id="Lease held by another Restore",
         ),
         pytest.param(
             facts(Mode.RECOVER, RestoreStep.PREPARE, hold=BEGAN),
             "TargetHasData",
             "Nothing was written",
-            id="it began already",
+            id="cluster already started",
         ),
         pytest.param(
             facts(Mode.RECOVER, RestoreStep.PREPARE, step_started=NOW - READY_WITHIN - MINUTE),
@@ -224,7 +230,7 @@ def test_the_steps_of_a_recovery() -> None:
             ),
             "TargetDeleted",
             "Nothing was restored",
-            id="the cluster was deleted and made again",
+            id="cluster was recreated",
         ),
         pytest.param(
             facts(
@@ -236,36 +242,36 @@ def test_the_steps_of_a_recovery() -> None:
             ),
             "ClusterNotReady",
             "The data is restored",
-            id="it never takes writes",
+            id="cluster never accepts writes",
         ),
     ],
 )
-def test_a_recovery_that_fails_starts_nothing(given: RestoreFacts, reason: str, says: str) -> None:
+def test_a_recovery_that_fails_starts_nothing(given: RestoreFacts, reason: str, fragment: str) -> None:
     plan = plan_restore(given)
     assert (plan.phase, plan.verdict.reason) == (Phase.FAILED, reason)
-    assert says in plan.verdict.message
+    assert fragment in plan.verdict.message
     assert not acts(plan)
 
 
-def test_a_recovery_is_not_over_while_a_large_replica_is_copied() -> None:
-    """With durability `required` nobody is served before one follows."""
-    waits = replace(MADE, ready=False)
+def test_recovery_keeps_running_while_a_large_replica_is_cloned() -> None:
+    """With durability `required`, no client is served until a replica follows."""
+    unready = replace(MADE, ready=False)
     leads = replace(BEGAN, system="8")
-    at = facts(Mode.RECOVER, RestoreStep.START, hold=leads, system="8", step_started=NOW - 3 * HOUR, target=waits)
+    at = facts(Mode.RECOVER, RestoreStep.START, hold=leads, system="8", step_started=NOW - 3 * HOUR, target=unready)
     assert plan_restore(at).phase is Phase.RUNNING
     assert plan_restore(replace(at, step_started=NOW - 25 * HOUR)).phase is Phase.FAILED
 
 
-def test_a_recovery_s_job_that_vanished_is_made_again() -> None:
+def test_vanished_recovery_job_is_recreated() -> None:
     again = plan_restore(facts(Mode.RECOVER, RestoreStep.RESTORE, hold=HELD, work=work(None)))
     assert (again.phase, again.jobs_made) == (Phase.RUNNING, 2)
 
 
-def test_a_job_that_changes_data_is_noted_before_it_is_let_go() -> None:
+def test_job_that_changes_data_is_recorded_before_it_is_resumed() -> None:
     at = {"mode": Mode.IN_PLACE, "step": RestoreStep.RESTORE}
-    made = plan_restore(facts(**at))
-    assert made.make_job is RestoreStep.RESTORE
-    assert not made.job_noted
+    created = plan_restore(facts(**at))
+    assert created.make_job is RestoreStep.RESTORE
+    assert not created.job_noted
     seen = plan_restore(facts(**at, work=work(JobState.ACTIVE, noted=False, suspended=True)))
     assert seen.job_noted
     assert not acts(seen)
@@ -275,7 +281,7 @@ def test_a_job_that_changes_data_is_noted_before_it_is_let_go() -> None:
 
 
 @pytest.mark.parametrize(
-    ("given", "reason", "says"),
+    ("given", "reason", "fragment"),
     [
         pytest.param(
             facts(Mode.IN_PLACE, RestoreStep.VERIFY, work=work(JobState.FAILED, result=WRONG_KEY)),
@@ -297,7 +303,7 @@ def test_a_job_that_changes_data_is_noted_before_it_is_let_go() -> None:
             facts(Mode.IN_PLACE, RestoreStep.SAFETY, target=replace(TARGET, uid="t2")),
             "TargetDeleted",
             "Nothing",
-            id="a stranger",
+            id="target was recreated",
         ),
         pytest.param(
             facts(
@@ -323,7 +329,7 @@ def test_a_job_that_changes_data_is_noted_before_it_is_let_go() -> None:
             facts(Mode.IN_PLACE, RestoreStep.RESTORE, target=replace(TARGET, uid="t2"), work=work(JobState.ACTIVE)),
             "TargetDeleted",
             "Loading the backup into it was aborted",
-            id="a stranger of the target's name while the Job is at work",
+            id="target recreated while the Job runs",
         ),
         pytest.param(
             facts(
@@ -334,10 +340,13 @@ def test_a_job_that_changes_data_is_noted_before_it_is_let_go() -> None:
             ),
             "TargetDeleted",
             "Nothing was restored",
-            id="a stranger before the Job is let go",
+            id="target recreated before the Job is resumed",
         ),
         pytest.param(
-            facts(step=RestoreStep.CREATE, target=TARGET), "TargetExists", "was not modified", id="somebody was faster"
+            facts(step=RestoreStep.CREATE, target=TARGET),
+            "TargetExists",
+            "was not modified",
+            id="name was taken meanwhile",
         ),
         pytest.param(
             facts(step=RestoreStep.READY, target=replace(MADE, ready=False), step_started=NOW - READY_WITHIN - MINUTE),
@@ -353,13 +362,13 @@ def test_a_job_that_changes_data_is_noted_before_it_is_let_go() -> None:
             ),
             "RestoreFailed",
             "Backup back-before holds it too",
-            id="failed with a word",
+            id="failed with a result",
         ),
         pytest.param(
             facts(Mode.IN_PLACE, RestoreStep.RESTORE, work=work(JobState.FAILED, job={"reason": "DeadlineExceeded"})),
             "DeadlineExceeded",
             "either all of the backup or none",
-            id="failed without a word",
+            id="failed without a result",
         ),
         pytest.param(
             facts(Mode.IN_PLACE, RestoreStep.RESTORE, work=work(None)),
@@ -369,20 +378,20 @@ def test_a_job_that_changes_data_is_noted_before_it_is_let_go() -> None:
         ),
     ],
 )
-def test_a_failure_says_what_is_where(given: RestoreFacts, reason: str, says: str) -> None:
+def test_failure_reports_the_state_of_the_data(given: RestoreFacts, reason: str, fragment: str) -> None:
     plan = plan_restore(given)
     assert (plan.phase, plan.verdict.reason) == (Phase.FAILED, reason)
-    assert says in plan.verdict.message
+    assert fragment in plan.verdict.message
     assert not acts(plan)
 
 
-def test_a_check_that_vanished_is_made_again_a_few_times() -> None:
+def test_vanished_verification_job_is_retried_a_limited_number_of_times() -> None:
     again = plan_restore(facts(step=RestoreStep.VERIFY, work=work(None)))
     assert (again.phase, again.jobs_made, again.job_noted) == (Phase.RUNNING, 2, False)
     assert plan_restore(facts(step=RestoreStep.VERIFY, work=work(None, made=3))).verdict.reason == "JobVanished"
 
 
-def test_what_is_over_is_never_decided_again() -> None:
+def test_finished_restore_cannot_be_planned_again() -> None:
     for phase in (Phase.COMPLETE, Phase.FAILED):
         with pytest.raises(ValueError, match="never repeated"):
             plan_restore(replace(facts(step=RestoreStep.RESTORE), phase=phase))

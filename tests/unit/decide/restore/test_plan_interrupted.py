@@ -1,4 +1,4 @@
-"""A Restore that is interrupted anywhere: it ends, and data is replaced at most once."""
+"""A Restore that is interrupted at any point finishes, and replaces the data at most once."""
 
 from __future__ import annotations
 
@@ -68,7 +68,7 @@ class World:
     closed: bool = False
     """Instances refuse clients."""
     wrote_unsaved: bool = False
-    """Somebody could write while the safety backup was made or after it, to what was then replaced."""
+    """A client could write to the replaced data during or after the safety backup."""
 
     def current(self) -> RestoreStep | None:
         return next((s for s in STEPS[self.mode] if self.steps.get(s) is not StepState.DONE), None)
@@ -123,23 +123,23 @@ class World:
         for _ in plan.scale:
             self.shop = replace(self.shop, replicas=0, stopped_by="r1")
         if plan.start or plan.finished:
-            self.start_again()
+            self.start_application()
         if plan.create_cluster and self.target is None:
             self.target = replace(MADE, ready=False)
         if plan.create_safety and self.safety is None:
             self.safety = BackupOutcome(phase=Phase.RUNNING)
             self.wrote_unsaved |= not self.closed or self.shop.there > 0
 
-    def start_again(self) -> None:
+    def start_application(self) -> None:
         if self.shop.stopped_by:
             self.shop = SHOP
 
-    def happens(self, event: str) -> None:
+    def apply_event(self, event: str) -> None:
         if event == "agents hear":
             over = self.phase is not None and self.phase.over
             self.closed = self.mode.in_place and not over and refuses_clients(self.steps)
-            if over:  # the controller looks at what is over, too
-                self.start_again()
+            if over:  # the controller also reconciles finished Restores
+                self.start_application()
         if event == "application ends":
             self.shop = replace(self.shop, there=self.shop.replicas)
         if event == "job ends" and self.job is JobState.ACTIVE and not self.suspended:
@@ -182,46 +182,46 @@ class World:
 REPEATED = (Mode.RECOVER, Mode.REPLACE)
 BAD = ["job fails", "job deleted", "safety fails"]
 GOOD = ["nothing", "job ends", "cluster ready", "safety done", "application ends", "agents hear"]
-LOOKS = st.lists(st.booleans(), max_size=3)
-"""How often the controller looks after an event, and whether it dies before it acts."""
+RECONCILES = st.lists(st.booleans(), max_size=3)
+"""One entry per reconcile after an event: whether the controller crashes before it acts."""
 
 
 @settings(max_examples=500)
 @given(
     st.sampled_from([mode for mode in Mode if not mode.is_live]),
     st.integers(0, 14),
-    st.lists(st.tuples(st.sampled_from(GOOD + BAD), LOOKS), max_size=8),
+    st.lists(st.tuples(st.sampled_from(GOOD + BAD), RECONCILES), max_size=8),
 )
-def test_from_any_interruption_it_ends_and_data_is_replaced_at_most_once(
-    mode: Mode, smooth: int, events: list[tuple[str, list[bool]]]
+def test_interrupted_restore_finishes_and_replaces_data_at_most_once(
+    mode: Mode, smooth_rounds: int, events: list[tuple[str, list[bool]]]
 ) -> None:
-    """It goes smoothly for a while, so that every step is reached; then anything happens; then all is well again."""
+    """Run without faults to reach a random step, inject random events, then run without faults to the end."""
     world = World(mode, target=TARGET if mode.in_place else None, hold=LEADS if mode.in_place else None)
-    for _ in range(smooth):
+    for _ in range(smooth_rounds):
         world.controller(dies_after_status=False)
         for event in GOOD:
-            world.happens(event)
-    for event, looks in events:
-        world.happens(event)
-        for dies in looks:
+            world.apply_event(event)
+    for event, reconciles in events:
+        world.apply_event(event)
+        for dies in reconciles:
             world.controller(dies_after_status=dies)
         assert world.loads <= 1 or mode in REPEATED, "the data was replaced twice"
     for _ in range(40):
         world.controller(dies_after_status=False)
         for event in GOOD:
-            world.happens(event)
+            world.apply_event(event)
         assert world.loads <= 1 or mode in REPEATED, "the data was replaced twice"
-    assert world.loads_after_lift == 0, "written below a server that runs"
+    assert world.loads_after_lift == 0, "data was written under a running server"
     assert world.loads_beside_pods == 0, "the volume was written to while an instance could run"
-    assert world.filled_at_lift, "started on nothing"
+    assert world.filled_at_lift, "the cluster started without restored data"
     assert world.phase is not None
     assert world.phase.over, "it never ended"
     assert world.verified_at_load, "loaded before the backup was checked"
     assert world.safety_at_load, "replaced without a safety backup"
-    assert not world.wrote_unsaved, "what clients wrote is in no backup"
+    assert not world.wrote_unsaved, "client writes are missing from the safety backup"
     assert not world.closed, "clients are refused for ever"
     assert world.shop == SHOP, "the application is not started again"
     if world.phase is Phase.COMPLETE:
         assert world.loads == 1 or (mode in REPEATED and world.loads)
     if not {event for event, _ in events} & set(BAD):
-        assert world.phase is Phase.COMPLETE, "nothing went wrong, and it did not get through"
+        assert world.phase is Phase.COMPLETE, "the restore failed without any fault"

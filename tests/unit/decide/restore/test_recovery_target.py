@@ -1,4 +1,4 @@
-"""How long a Restore to a moment ago waits for its source, and what it replays when nothing was committed since."""
+"""PITR to a recent time: how long it waits for the source, and what it replays if nothing was committed since."""
 
 from __future__ import annotations
 
@@ -39,25 +39,25 @@ TIME = RecoveryTarget(kind="time", value="2026-03-01T02:00:00Z")
 @pytest.mark.parametrize(
     ("later", "waits"),
     [
-        pytest.param(-TICK, False, id="still to come: refused by the check"),
+        pytest.param(-TICK, False, id="future target: refused by verification"),
         pytest.param(timedelta(0), True, id="now"),
         pytest.param(PATIENCE, True, id="the source is silent"),
-        pytest.param(PATIENCE + TICK, False, id="it may be lost"),
+        pytest.param(PATIENCE + TICK, False, id="the source may be lost"),
     ],
 )
-def test_for_how_long_a_source_is_waited_for(later: timedelta, waits: bool) -> None:
-    said = wait_for(NOW, NOW + later)
-    assert (said is not None) == waits
-    if said is not None:
-        assert "WAL up to 2026-03-01T02:00:00+00:00 to be archived" in said.message
+def test_wait_for_the_source_is_bounded(later: timedelta, waits: bool) -> None:
+    verdict = wait_for(NOW, NOW + later)
+    assert (verdict is not None) == waits
+    if verdict is not None:
+        assert "WAL up to 2026-03-01T02:00:00+00:00 to be archived" in verdict.message
 
 
-def test_a_commit_has_its_time_before_its_record_is_written() -> None:
+def test_target_settles_after_a_delay_because_commit_time_precedes_its_record() -> None:
     assert not is_settled(NOW, NOW + SETTLED - TICK)
     assert is_settled(NOW, NOW + SETTLED)
 
 
-def test_no_job_is_made_before_the_source_has_said_it() -> None:
+def test_no_job_is_created_before_the_source_confirms_the_target() -> None:
     unsettled = wait_for(NOW, NOW)
     waiting = plan_restore(facts(Mode.RECOVER, RestoreStep.VERIFY, unsettled=unsettled))
     assert (waiting.make_job, waiting.verdict, waiting.finished) == (None, unsettled, False)
@@ -67,17 +67,17 @@ def test_no_job_is_made_before_the_source_has_said_it() -> None:
     assert plan_restore(facts(Mode.RECOVER, RestoreStep.VERIFY, unsettled=unsettled, work=failed)).finished
 
 
-def test_an_image_of_before_takes_a_task_without_it() -> None:
+def test_older_image_gets_job_without_new_field() -> None:
     recover = RecoverTask(backup="b", restore_id="r", volume="/v", moment=TIME)
     assert "written" not in encode(recover)
     assert "written" not in encode(VerifyTask(moment=TIME))
-    told = VerifyTask(moment=TIME, written=WalPoint(timeline=2, lsn="0/5000000"))
-    assert decode(VerifyTask, encode(told)) == told
+    task = VerifyTask(moment=TIME, written=WalPoint(timeline=2, lsn="0/5000000"))
+    assert decode(VerifyTask, encode(task)) == task
 
 
 @pytest.mark.parametrize("ends", [5, 4])
-async def test_the_end_is_that_of_the_first_replay(tmp_path: Path, ends: int) -> None:
-    """Whatever is archived between the two may be of after the moment."""
+async def test_second_replay_ends_where_the_first_one_did(tmp_path: Path, ends: int) -> None:
+    """WAL that is archived between the two replays may be later than the recovery target."""
     runs: list[str] = []
     settings = tmp_path / "postgresql.auto.conf"
     settings.write_text("restore_command = 'fetch'")
@@ -89,60 +89,60 @@ async def test_the_end_is_that_of_the_first_replay(tmp_path: Path, ends: int) ->
         return Replayed(3, ends * SEGMENT_SIZE, None, ())
 
     route = Route(timeline=2, end=9 * SEGMENT_SIZE, until=datetime(2026, 3, 1, tzinfo=UTC))
-    known = cast(
+    plan = cast(
         "RecoveryPlan",
         type("Known", (), {"target": recovery_plan.target_of(TIME), "whole": 5 * SEGMENT_SIZE, "route": route}),
     )
     if ends < 5:
         with pytest.raises(Unavailable, match="a WAL file in between"):
-            await _replay_to_target_or_end(known, tmp_path, run)
+            await _replay_to_target_or_end(plan, tmp_path, run)
     else:
-        assert (await _replay_to_target_or_end(known, tmp_path, run)).timeline == 3
+        assert (await _replay_to_target_or_end(plan, tmp_path, run)).timeline == 3
     assert "restore_command = 'false'" in runs[1]
     assert "recovery_target_timeline = '2'" in runs[1]
     assert "recovery_target_time = ''" in runs[1]
 
 
-async def test_without_the_source_s_word_it_is_not_taken_for_reached(tmp_path: Path) -> None:
+async def test_target_is_not_considered_reached_without_confirmation_from_the_source(tmp_path: Path) -> None:
     async def run() -> Replayed:
         raise NotReached("")
 
-    known = cast(
+    plan = cast(
         "RecoveryPlan", type("Unknown", (), {"target": recovery_plan.target_of(TIME), "whole": None, "route": None})
     )
     with pytest.raises(NotReached):
-        await _replay_to_target_or_end(known, tmp_path, run)
+        await _replay_to_target_or_end(plan, tmp_path, run)
 
 
-@pytest.mark.parametrize("comes", [True, False])
-def test_the_check_waits_until_the_segment_is_archived(monkeypatch: pytest.MonkeyPatch, comes: bool) -> None:
-    """The one that ends with the LSN, and not one that begins there."""
+@pytest.mark.parametrize("arrives", [True, False])
+def test_the_check_waits_until_the_segment_is_archived(monkeypatch: pytest.MonkeyPatch, arrives: bool) -> None:
+    """Verification waits for the segment that ends at the LSN, not the one that starts there."""
     segments = {(2, 3): NOW}
     monkeypatch.setattr(recovery_plan, "read_listing", lambda _: SimpleNamespace(segments=dict(segments)))
     pauses: list[float] = []
 
     def pause(seconds: float) -> None:
         pauses.append(seconds)
-        if comes:
+        if arrives:
             segments[2, 4] = NOW
 
     found = recovery_plan.await_archived(
-        cast("Store", MemoryStore()), (), WalPoint(timeline=2, lsn="0/5000000"), pause, within=9.0 * comes
+        cast("Store", MemoryStore()), (), WalPoint(timeline=2, lsn="0/5000000"), pause, within=9.0 * arrives
     )
-    assert found == comes
-    assert len(pauses) == int(comes)
+    assert found == arrives
+    assert len(pauses) == int(arrives)
 
 
 @pytest.mark.parametrize(
-    ("archived", "says"),
+    ("archived", "fragment"),
     [
         pytest.param((), "the end of the backup, 2026-03-01T02:00:00Z", id="no archive"),
         pytest.param((2,), "the end of the backup", id="switched off before the backup"),
         pytest.param((3, 4), "", id="WAL follows"),
     ],
 )
-def test_the_newest_without_later_wal_is_said_to_be_the_backup_s_end(
-    monkeypatch: pytest.MonkeyPatch, archived: tuple[int, ...], says: str
+def test_latest_without_later_wal_is_reported_as_the_end_of_the_backup(
+    monkeypatch: pytest.MonkeyPatch, archived: tuple[int, ...], fragment: str
 ) -> None:
     physical = SimpleNamespace(timeline=1, stop_lsn="0/3000148")
     origin = SimpleNamespace(system_identifier="7")
@@ -150,25 +150,25 @@ def test_the_newest_without_later_wal_is_said_to_be_the_backup_s_end(
     monkeypatch.setattr(recovery_plan.physical_restore, "find", lambda *_: SimpleNamespace(body=body))
     monkeypatch.setattr(recovery_plan.unpacking, "merge_chain", lambda *_: None)
     monkeypatch.setattr(recovery_plan, "_same_version", lambda *_, **__: None)
-    there = Archive(histories={}, segments={(1, number): NOW for number in archived})
-    monkeypatch.setattr(recovery_plan, "read_archive", lambda *_: there)
+    archive = Archive(histories={}, segments={(1, number): NOW for number in archived})
+    monkeypatch.setattr(recovery_plan, "read_archive", lambda *_: archive)
     found = recovery_plan.plan_recovery(cast("Store", MemoryStore()), "b", (), RecoveryTarget(kind="latest"))
-    assert says in found.choice
-    assert bool(found.choice) == bool(says)
+    assert fragment in found.choice
+    assert bool(found.choice) == bool(fragment)
 
 
 @pytest.mark.parametrize(
     ("given", "outcome"),
     [
-        pytest.param({}, None, id="it leads and archives"),
+        pytest.param({}, None, id="archiving primary"),
         pytest.param({"is_holder": False}, "NotPrimary", id="a replica"),
         pytest.param({"archive": None}, "NotArchiving", id="without an archive"),
-        pytest.param({"archive": {"error": "no answer"}}, "NotArchiving", id="its store is away"),
-        pytest.param({"in_recovery": True}, "Unavailable", id="it is being promoted"),
+        pytest.param({"archive": {"error": "no answer"}}, "NotArchiving", id="store unavailable"),
+        pytest.param({"in_recovery": True}, "Unavailable", id="promotion in progress"),
     ],
 )
-async def test_what_an_agent_vouches_for(given: dict[str, Any], outcome: str | None) -> None:
-    async def look() -> Any:
+async def test_only_an_archiving_primary_confirms_its_wal_position(given: dict[str, Any], outcome: str | None) -> None:
+    async def poll_postgres() -> Any:
         return SimpleNamespace(in_recovery=given.get("in_recovery", False), timeline=2)
 
     async def end_segment() -> int:
@@ -178,7 +178,7 @@ async def test_what_an_agent_vouches_for(given: dict[str, Any], outcome: str | N
         is_holder=given.get("is_holder", True),
         volume=VolumeState(archive=given.get("archive", {"error": ""})),
         env=SimpleNamespace(instance="orders-1"),
-        poll_postgres=look,
+        poll_postgres=poll_postgres,
         server=FakeServer(end_segment=end_segment),
     )
     api = Api.__new__(Api)
@@ -189,6 +189,6 @@ async def test_what_an_agent_vouches_for(given: dict[str, Any], outcome: str | N
         assert vars(refused.value)["reason"] == outcome
         return
     began = time.time()
-    told = await api.segment(cast("web.Request", None), {})
-    assert (told["timeline"], told["lsn"]) == (2, "0/5000000")
-    assert began <= told["at"] <= time.time()
+    response = await api.segment(cast("web.Request", None), {})
+    assert (response["timeline"], response["lsn"]) == (2, "0/5000000")
+    assert began <= response["at"] <= time.time()

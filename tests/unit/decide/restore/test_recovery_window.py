@@ -1,4 +1,4 @@
-"""What a recovery says of PostgreSQL's last words, of the mark in the data, and of a moment that is none."""
+"""Recovery: errors derived from PostgreSQL's log, the restore marker in the data, and invalid targets."""
 
 from __future__ import annotations
 
@@ -27,13 +27,13 @@ LAST = "LOG:  last completed transaction was at log time 2026-03-01 14:05:00.123
 
 
 @pytest.mark.parametrize(
-    ("said", "kind", "word"),
+    ("log_lines", "kind", "fragment"),
     [
         pytest.param(
             [LAST, "FATAL:  recovery ended before configured recovery target was reached"],
             NotReached,
             "2026-03-01 14:05:00.123+00",
-            id="the WAL ended before",
+            id="WAL ended before the target",
         ),
         pytest.param(
             ["FATAL:  recovery ended before configured recovery target was reached"], NotReached, "before the backup",
@@ -42,13 +42,13 @@ LAST = "LOG:  last completed transaction was at log time 2026-03-01 14:05:00.123
         pytest.param(["PANIC:  WAL contains references to invalid pages"], Corrupt, "invalid pages", id="bad WAL"),
         pytest.param(
             ["FATAL:  requested timeline 4 is not a child of this server's history"], Corrupt, "timeline 4",
-            id="another line",
+            id="unrelated timeline",
         ),
         pytest.param(
             ['FATAL:  could not restore file "0000" from archive', "LOG:  database system is shut down"],
             Unavailable,
             "could not restore file",
-            id="the store was away for too long",
+            id="store unavailable for too long",
         ),
         pytest.param(
             [
@@ -63,52 +63,52 @@ LAST = "LOG:  last completed transaction was at log time 2026-03-01 14:05:00.123
             [f"matriarch-wal: {FIVE}: The WAL is encrypted with key ab. (WrongKey)", "FATAL:  could not"],
             Refused,
             f"{FIVE}: The WAL is encrypted with key ab",
-            id="another key",
+            id="wrong key",
         ),
         pytest.param(
             ["matriarch-wal: 000000020000000000000005 is not in the archive", "FATAL:  the disk is full"],
             Unavailable,
             "the disk is full",
-            id="what is missing explains nothing",
+            id="missing segment is not the cause",
         ),
         pytest.param([], Unavailable, "no output", id="killed"),
         pytest.param(
             ["FATAL:  requested recovery stop point is before consistent recovery point"],
             Refused,
             "choose an earlier backup",
-            id="a moment within the backup",
+            id="target within the backup",
         ),
     ],
 )  # fmt: skip
-def test_what_postgresql_s_end_means(said: list[str], kind: type[MatriarchError], word: str) -> None:
-    error = _error_from_log(deque(said))
+def test_postgres_log_determines_the_error(log_lines: list[str], kind: type[MatriarchError], fragment: str) -> None:
+    error = _error_from_log(deque(log_lines))
     assert type(error) is kind
-    assert word in str(error)
+    assert fragment in str(error)
 
 
-def test_a_moment_that_did_not_come_is_not_tried_again() -> None:
+def test_unreached_target_is_not_retried() -> None:
     error = NotReached("")
     result = Result(ok=False, task="recover", reason=reason_of(error), message=str(error))
     assert (result.reason, exit_code(result)) == (Reason.TARGET_NOT_REACHED, Exit.REFUSED)
 
 
 @pytest.mark.parametrize(
-    "moment", [RecoveryTarget(kind="time", value="2026-06-31T00:00:00Z"), RecoveryTarget(kind="xid", value="-1")]
+    "target", [RecoveryTarget(kind="time", value="2026-06-31T00:00:00Z"), RecoveryTarget(kind="xid", value="-1")]
 )
-def test_a_moment_that_is_none_is_refused(moment: RecoveryTarget) -> None:
+def test_invalid_target_is_refused(target: RecoveryTarget) -> None:
     with pytest.raises(Refused):
-        target_of(moment)
+        target_of(target)
 
 
 @given(st.text() | st.binary().map(lambda b: b.decode("latin-1")))
-def test_only_a_mark_counts_as_one(text: str) -> None:
+def test_only_a_well_formed_marker_names_a_restore(text: str) -> None:
     assert restored_by(text) == ""
     assert restored_by(json.dumps({"restore": text})) == text
     assert restored_by(json.dumps([text])) == ""
     assert restored_by(json.dumps({"restore": [text]})) == ""
 
 
-def test_the_source_s_settings_are_overruled() -> None:
+def test_source_settings_are_overridden() -> None:
     values = {**settings("/run/x", 500), **_settings({"max_prepared_transactions": 500, "max_connections": 900})}
     assert values["fsync"] == "on"
     assert values["archive_mode"] == "off"
@@ -118,13 +118,13 @@ def test_the_source_s_settings_are_overruled() -> None:
     assert values["max_prepared_transactions"] == "500"
 
 
-def test_identifiers_are_like_initdb_s() -> None:
-    made = system_identifier.new_identifier()
-    assert 0 < made < 1 << 64
-    assert made & 0xFFF == os.getpid() & 0xFFF
+def test_system_identifier_has_the_format_of_initdb() -> None:
+    identifier = system_identifier.new_identifier()
+    assert 0 < identifier < 1 << 64
+    assert identifier & 0xFFF == os.getpid() & 0xFFF
 
 
-def test_the_task_and_its_result_come_back_as_they_went() -> None:
+def test_task_and_result_survive_a_json_round_trip() -> None:
     done = RecoverResult(
         backup_name="b",
         system_identifier="7",
@@ -138,9 +138,9 @@ def test_the_task_and_its_result_come_back_as_they_went() -> None:
     result = Result(ok=True, task="recover", reason=Reason.COMPLETED, message="x" * 5000, recover=done)
     assert Result.from_json(result.to_json()).recover == done
     store = StoreSpec(local=LocalStore(path="/x"))
-    identity_of = ClusterIdentity(namespace="prod", name="orders", uid="u")
+    identity = ClusterIdentity(namespace="prod", name="orders", uid="u")
     task = RecoverTask(backup="b", restore_id="r", volume="/v", moment=RecoveryTarget(kind="latest"))
-    spec = JobSpec(task="recover", cluster=identity_of, store=store, recover=task)
+    spec = JobSpec(task="recover", cluster=identity, store=store, recover=task)
     assert JobSpec.from_json(spec.to_json()) == spec
     with pytest.raises(ValueError, match="needs the field recover"):
-        JobSpec(task="recover", cluster=identity_of, store=store)
+        JobSpec(task="recover", cluster=identity, store=store)

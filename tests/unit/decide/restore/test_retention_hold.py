@@ -1,4 +1,4 @@
-"""A drill that found something wrong with a backup: retention deletes nothing until another one passes."""
+"""After a drill finds a bad backup, retention deletes nothing until another drill passes."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from tests.unit.support.backups_namespace import OFTEN, Namespace, backup, clust
 
 KEY = Key("BackupSchedule", "prod", "nightly")
 AT = "2026-03-09T12:00:00Z"
-BY_HAND = {"matriarch.dev/drill": "1"}
+MANUAL = {"matriarch.dev/drill": "1"}
 
 
 def last(reason: str, message: str = "It is so.") -> LastDrill:
@@ -27,7 +27,7 @@ def last(reason: str, message: str = "It is so.") -> LastDrill:
 
 
 @pytest.mark.parametrize(
-    ("newest_first", "doubt"),
+    ("newest_first", "blocking"),
     [
         ((), None),
         (("Passed", "ObjectCorrupt"), None),
@@ -39,12 +39,12 @@ def last(reason: str, message: str = "It is so.") -> LastDrill:
         (("ReasonOfALaterVersion",), "ReasonOfALaterVersion"),
     ],
 )
-def test_the_newest_drill_that_tells_of_a_backup_counts(newest_first: tuple[str, ...], doubt: str | None) -> None:
+def test_newest_conclusive_drill_decides_the_hold(newest_first: tuple[str, ...], blocking: str | None) -> None:
     found = blocking_drill(last(reason) for reason in newest_first)
-    assert (found.reason if found else None) == doubt
+    assert (found.reason if found else None) == blocking
 
 
-def test_whatever_means_damage_is_a_doubt_and_a_full_volume_is_none() -> None:
+def test_damage_holds_retention_and_a_full_volume_does_not() -> None:
     damage = list(Reason)[list(Reason).index(Reason.OBJECT_CORRUPT) :]
     assert {r for r in damage if blocking_drill([last(str(r))]) is None} == {Reason.TIMED_OUT}
     full = 'PostgreSQL does not come up: could not write to file "x": No space left on device'
@@ -52,11 +52,11 @@ def test_whatever_means_damage_is_a_doubt_and_a_full_volume_is_none() -> None:
     assert blocking_drill([last("RestoreFailed")]) is not None
 
 
-def test_what_is_said_names_the_backup_and_the_ways_out() -> None:
-    said = hold_message(last("ObjectCorrupt"), "nightly")
-    assert len(said) <= 1024
+def test_hold_message_names_the_backup_and_the_fixes() -> None:
+    message = hold_message(last("ObjectCorrupt"), "nightly")
+    assert len(message) <= 1024
     for word in ("Backup b1", "ObjectCorrupt", "matriarch drill nightly", "delete-backup", "spec.drill"):
-        assert word in said
+        assert word in message
 
 
 def drilled(*reasons: str, planned: bool = True, annotations: Object | None = None, **spec: Any) -> Object:
@@ -75,42 +75,40 @@ def drilled(*reasons: str, planned: bool = True, annotations: Object | None = No
     ("found", "held"),
     [
         pytest.param(drilled("ObjectCorrupt", **OFTEN), True, id="damaged"),
-        pytest.param(drilled("TimedOut", "ObjectCorrupt", **OFTEN), True, id="not disproved by one that was too slow"),
+        pytest.param(drilled("TimedOut", "ObjectCorrupt", **OFTEN), True, id="not cleared by a timeout"),
         pytest.param(drilled("TimedOut", **OFTEN), False, id="too slow"),
-        pytest.param(drilled("Passed", "ObjectCorrupt", **OFTEN), False, id="mended"),
-        pytest.param(drilled("ObjectCorrupt"), False, id="drills were given up"),
-        pytest.param(drilled("ObjectCorrupt", planned=False, annotations=BY_HAND), True, id="by hand"),
-        pytest.param(drilled("ObjectCorrupt", planned=False), False, id="by hand, and its annotation was removed"),
-        pytest.param(drilled("ObjectCorrupt", annotations=BY_HAND), False, id="given up, and one by hand long ago"),
+        pytest.param(drilled("Passed", "ObjectCorrupt", **OFTEN), False, id="later drill passed"),
+        pytest.param(drilled("ObjectCorrupt"), False, id="drills disabled"),
+        pytest.param(drilled("ObjectCorrupt", planned=False, annotations=MANUAL), True, id="manual"),
+        pytest.param(drilled("ObjectCorrupt", planned=False), False, id="manual, annotation removed"),
+        pytest.param(drilled("ObjectCorrupt", annotations=MANUAL), False, id="disabled, with an old manual request"),
     ],
 )
-async def test_retention_stands_still_while_the_newest_drill_says_that_a_backup_is_bad(
-    found: Object, held: bool
-) -> None:
-    there = Namespace(cluster(), found, backup(40), backup(0))
+async def test_retention_is_a_dry_run_while_the_newest_drill_reports_damage(found: Object, held: bool) -> None:
+    namespace = Namespace(cluster(), found, backup(40), backup(0))
     for _ in range(2):
-        await reconcile_schedule(KEY, there.env())
-        retain = there.task().retain
+        await reconcile_schedule(KEY, namespace.env())
+        retain = namespace.task().retain
         assert retain is not None
         assert retain.dry_run == held
-        said = there.found["BackupSchedule", "nightly"]["status"]["retention"]
-        assert (said.get("frozenReason") == "DrillFailed") == held
+        retention = namespace.found["BackupSchedule", "nightly"]["status"]["retention"]
+        assert (retention.get("frozenReason") == "DrillFailed") == held
 
 
-async def test_a_pass_that_has_not_begun_hears_of_the_doubt_and_of_its_end() -> None:
-    there = Namespace(cluster(), drilled("Passed", **OFTEN), backup(40), backup(0))
-    await reconcile_schedule(KEY, there.env())
-    made = {"name": "pod", "creationTimestamp": "2026-03-10T02:00:00Z"}
-    there.found["Pod", "pod"] = {"kind": "Pod", "metadata": made, "status": {"phase": "Pending"}}
+async def test_pending_retention_job_is_updated_when_the_hold_starts_and_ends() -> None:
+    namespace = Namespace(cluster(), drilled("Passed", **OFTEN), backup(40), backup(0))
+    await reconcile_schedule(KEY, namespace.env())
+    metadata = {"name": "pod", "creationTimestamp": "2026-03-10T02:00:00Z"}
+    namespace.found["Pod", "pod"] = {"kind": "Pod", "metadata": metadata, "status": {"phase": "Pending"}}
     for reason, held in (("EmptyBackup", True), ("Passed", False)):
-        next(o for (kind, _), o in there.found.items() if kind == "Job")["metadata"]["uid"] = reason
-        there.found["BackupSchedule", "nightly"]["status"]["drills"] = drilled(reason)["status"]["drills"]
-        await reconcile_schedule(KEY, there.env())
-        await reconcile_schedule(KEY, there.env())
-        retain = there.task().retain
+        next(o for (kind, _), o in namespace.found.items() if kind == "Job")["metadata"]["uid"] = reason
+        namespace.found["BackupSchedule", "nightly"]["status"]["drills"] = drilled(reason)["status"]["drills"]
+        await reconcile_schedule(KEY, namespace.env())
+        await reconcile_schedule(KEY, namespace.env())
+        retain = namespace.task().retain
         assert retain is not None
         assert retain.dry_run == held
-        status = there.found["BackupSchedule", "nightly"]["status"]
+        status = namespace.found["BackupSchedule", "nightly"]["status"]
         assert (status["retention"].get("frozenReason") == "DrillFailed") == held
 
 
@@ -122,26 +120,26 @@ async def test_a_pass_that_has_not_begun_hears_of_the_doubt_and_of_its_end() -> 
         pytest.param({"frozen": "Text of 0.3.0."}, "ObjectCorrupt", False, "DrillFailed", id="hold of 0.3.0"),
     ],
 )
-async def test_the_reason_of_a_hold_counts_and_its_wording_does_not(
+async def test_hold_is_recognized_by_its_reason_and_not_its_message(
     stored: Object, drill: str, kept: bool, reason: str | None
 ) -> None:
     found = drilled(drill, **OFTEN)
     found["status"]["retention"] = {"after": "uid-b0", **stored}
-    there = Namespace(cluster(), found, backup(0))
-    await reconcile_schedule(KEY, there.env())
-    status = there.found["BackupSchedule", "nightly"]["status"]["retention"]
+    namespace = Namespace(cluster(), found, backup(0))
+    await reconcile_schedule(KEY, namespace.env())
+    status = namespace.found["BackupSchedule", "nightly"]["status"]["retention"]
     assert (status.get("frozen") == stored["frozen"], status.get("frozenReason")) == (kept, reason)
 
 
-async def test_a_pass_whose_job_was_cleaned_up_unseen_is_over() -> None:
-    there = Namespace(cluster(), schedule(), backup(0))
-    there.found["BackupSchedule", "nightly"]["status"] = {"retention": {"after": "uid-b0"}}
-    await reconcile_schedule(KEY, there.env())
-    assert there.found["BackupSchedule", "nightly"]["status"]["retention"]["finishedAt"] == "2026-03-10T02:05:00Z"
+async def test_retention_pass_finishes_if_its_job_was_removed_unobserved() -> None:
+    namespace = Namespace(cluster(), schedule(), backup(0))
+    namespace.found["BackupSchedule", "nightly"]["status"] = {"retention": {"after": "uid-b0"}}
+    await reconcile_schedule(KEY, namespace.env())
+    assert namespace.found["BackupSchedule", "nightly"]["status"]["retention"]["finishedAt"] == "2026-03-10T02:05:00Z"
 
 
 @pytest.mark.parametrize(("reason", "kind"), [("", Unavailable), ("ObjectCorrupt", Corrupt)])
-async def test_a_store_that_was_away_while_wal_was_replayed_is_no_damage(reason: str, kind: type[Corrupt]) -> None:
+async def test_store_outage_during_wal_replay_is_not_damage(reason: str, kind: type[Corrupt]) -> None:
     async def start() -> None:
         raise Corrupt("PostgreSQL did not start")
 
