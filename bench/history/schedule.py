@@ -13,7 +13,7 @@ GAPS = (0.4, 4.0)
 
 
 @dataclass(frozen=True, slots=True)
-class Blow:
+class Injection:
     """One fault on an instance of `role`, `at` seconds after the round began, undone `hold` seconds later."""
 
     fault: str
@@ -26,7 +26,7 @@ class Blow:
 class Round:
     """One or two faults, after which the cluster must recover automatically."""
 
-    injections: tuple[Blow, ...]
+    injections: tuple[Injection, ...]
 
     @property
     def name(self) -> str:
@@ -68,5 +68,5 @@ def _round(rng: random.Random, faults: Sequence[Fault], *, pair: bool) -> Round:
     return Round((one, _injection(second, rng, rng.choice(roles), round(rng.random() * rng.choice(GAPS), 2))))
 
 
-def _injection(fault: Fault, rng: random.Random, role: str, at: float) -> Blow:
-    return Blow(fault.name, role, at, round(rng.uniform(*fault.hold), 2))
+def _injection(fault: Fault, rng: random.Random, role: str, at: float) -> Injection:
+    return Injection(fault.name, role, at, round(rng.uniform(*fault.hold), 2))

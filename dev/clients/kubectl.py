@@ -31,7 +31,7 @@ class KubectlError(DevError):
 
     def __init__(self, message: str, stderr: str) -> None:
         super().__init__(message)
-        self.said = stderr
+        self.stderr = stderr
 
 
 def kubectl_command() -> list[str]:

@@ -17,19 +17,19 @@ from bench.history.faults import STALL_TIMEOUT
 from bench.history.ground import Ground
 from bench.history.piece import SECOND, Piece, PieceResult
 from bench.history.report import table
-from bench.history.schedule import Blow, Round
+from bench.history.schedule import Injection, Round
 from tests.faults.histories import histories
 
 __all__ = ["histories"]
 
 
 QUICK = (
-    Round((Blow("postmaster-kill", "primary", 0.0, 0.0),)),
-    Round((Blow("node-cut", "primary", 0.0, 6.0), Blow("api-stop", "primary", 1.0, 8.0))),
-    Round((Blow("postgres-freeze", "primary", 0.0, STALL_TIMEOUT + 5.0),)),
-    Round((Blow("walreceiver-freeze", "replica", 0.0, 3.0), Blow("pod-delete-now", "primary", 0.5, 0.0))),
-    Round((Blow("cpu-starve", "primary", 0.0, 5.0), Blow("disk-slow", "replica", 0.5, 5.0))),
-    Round((Blow("silence-change-cut", "primary", 0.0, 9.0),)),
+    Round((Injection("postmaster-kill", "primary", 0.0, 0.0),)),
+    Round((Injection("node-cut", "primary", 0.0, 6.0), Injection("api-stop", "primary", 1.0, 8.0))),
+    Round((Injection("postgres-freeze", "primary", 0.0, STALL_TIMEOUT + 5.0),)),
+    Round((Injection("walreceiver-freeze", "replica", 0.0, 3.0), Injection("pod-delete-now", "primary", 0.5, 0.0))),
+    Round((Injection("cpu-starve", "primary", 0.0, 5.0), Injection("disk-slow", "replica", 0.5, 5.0))),
+    Round((Injection("silence-change-cut", "primary", 0.0, 9.0),)),
 )
 
 
@@ -51,7 +51,7 @@ def test_nothing_is_lost_and_no_read_is_wrong(histories: Ground, artifacts: Path
 @pytest.mark.timeout(840)
 def test_bounded_reads_are_at_most_two_seconds_old(histories: Ground, artifacts: Path) -> None:
     """The old primary fails silently, so failover is delayed only by the wait that bounded reads skip."""
-    rounds = [Round((Blow(fault, "primary", 0.0, 6.0),)) for fault in ("node-cut", "node-cut-out", "node-kill")]
+    rounds = [Round((Injection(fault, "primary", 0.0, 6.0),)) for fault in ("node-cut", "node-cut-out", "node-kill")]
     bounded = replace(histories, spec={"replication": {"reads": "bounded"}})
     bounded.renew()
     try:

@@ -34,7 +34,7 @@ def test_a_bad_cluster_is_refused_by_the_api_server(
 ) -> None:
     with pytest.raises(KubectlError) as refused:
         kubectl.apply(cluster_manifest("bad", **spec), namespace=namespace)
-    assert message in refused.value.said
+    assert message in refused.value.stderr
     assert kubectl.get("databasecluster", "bad", namespace) is None
 
 
@@ -52,7 +52,7 @@ def test_invalid_change_is_rejected_and_the_cluster_keeps_running(
     before = orders.wait_ready()["spec"]
     with pytest.raises(KubectlError) as refused:
         orders.patch(change)
-    assert message in refused.value.said
+    assert message in refused.value.stderr
     assert (orders.get() or {})["spec"] == before
     assert orders.database().value("SELECT 1") == 1
 
@@ -101,7 +101,7 @@ def test_a_bad_backup_or_restore_is_refused_by_the_api_server(
 ) -> None:
     with pytest.raises(KubectlError) as refused:
         kubectl.apply(resource(kind, "bad", spec), namespace=namespace)
-    assert message in refused.value.said
+    assert message in refused.value.stderr
 
 
 def test_unconfirmed_restore_onto_a_running_cluster_is_rejected(orders: Cluster) -> None:

@@ -13,7 +13,7 @@ import pytest
 from bench.history import piece as pieces
 from bench.history.faults import Fault
 from bench.history.piece import Piece, _Span
-from bench.history.schedule import Blow, Round
+from bench.history.schedule import Injection, Round
 from dev.host import DevError
 
 
@@ -47,7 +47,7 @@ def fault(name: str, events: list[str], *, strike: Exception | None = None, undo
     return Fault(name, "", inject)
 
 
-def run(monkeypatch: pytest.MonkeyPatch, faults: list[Fault], *injections: Blow) -> Piece:
+def run(monkeypatch: pytest.MonkeyPatch, faults: list[Fault], *injections: Injection) -> Piece:
     monkeypatch.setattr(pieces, "FAULTS", {f.name: f for f in faults})
     piece = Piece(None, None, Path(), random.Random(1))  # type: ignore[arg-type]  # both are unused
     span = _Span(Round(injections), 0)
@@ -58,7 +58,7 @@ def run(monkeypatch: pytest.MonkeyPatch, faults: list[Fault], *injections: Blow)
 
 def test_faults_are_injected_and_undone_on_schedule(monkeypatch: pytest.MonkeyPatch, events: list[str]) -> None:
     faults = [fault("a", events), fault("b", events)]
-    piece = run(monkeypatch, faults, Blow("a", "primary", 0.0, 0.1), Blow("b", "replica", 0.02, 0.02))
+    piece = run(monkeypatch, faults, Injection("a", "primary", 0.0, 0.1), Injection("b", "replica", 0.02, 0.02))
     assert events == ["a at the-primary", "b at the-replica", "b undone", "a undone"]
     assert piece.spans[0].injected == ["a at the-primary (primary) for 0.1 s", "b at the-replica (replica) for 0.0 s"]
 
@@ -67,7 +67,7 @@ def test_failed_injection_is_recorded_and_the_other_fault_is_undone(
     monkeypatch: pytest.MonkeyPatch, events: list[str]
 ) -> None:
     faults = [fault("a", events), fault("b", events, strike=DevError("no such process"))]
-    piece = run(monkeypatch, faults, Blow("a", "primary", 0.0, 0.05), Blow("b", "replica", 0.0, 0.0))
+    piece = run(monkeypatch, faults, Injection("a", "primary", 0.0, 0.05), Injection("b", "replica", 0.0, 0.0))
     assert events == ["a at the-primary", "a undone"]
     assert piece.spans[0].injected[1] == "b not struck: no such process"
 
@@ -75,21 +75,24 @@ def test_failed_injection_is_recorded_and_the_other_fault_is_undone(
 def test_faults_are_undone_after_an_interrupt(monkeypatch: pytest.MonkeyPatch, events: list[str]) -> None:
     faults = [fault("a", events), fault("b", events, strike=KeyboardInterrupt())]  # type: ignore[arg-type]
     with pytest.raises(KeyboardInterrupt):
-        run(monkeypatch, faults, Blow("a", "primary", 0.0, 9.0), Blow("b", "replica", 0.0, 0.0))
+        run(monkeypatch, faults, Injection("a", "primary", 0.0, 9.0), Injection("b", "replica", 0.0, 0.0))
     assert events == ["a at the-primary", "a undone"]
 
 
 def test_failed_undo_does_not_prevent_the_other_undo(monkeypatch: pytest.MonkeyPatch, events: list[str]) -> None:
     faults = [fault("a", events, undo=DevError("the API server does not start")), fault("b", events)]
     with pytest.raises(DevError, match="does not start"):
-        run(monkeypatch, faults, Blow("a", "primary", 0.0, 0.02), Blow("b", "replica", 0.0, 0.5))
+        run(monkeypatch, faults, Injection("a", "primary", 0.0, 0.02), Injection("b", "replica", 0.0, 0.5))
     assert "b undone" in events
 
 
 def test_interval_of_allowed_stale_reads_is_recorded(monkeypatch: pytest.MonkeyPatch, events: list[str]) -> None:
     pause = Fault("pause", "", fault("pause", events).strike, stale_reads=True)
     piece = run(
-        monkeypatch, [pause, fault("a", events)], Blow("pause", "primary", 0.0, 0.01), Blow("a", "primary", 0, 0)
+        monkeypatch,
+        [pause, fault("a", events)],
+        Injection("pause", "primary", 0.0, 0.01),
+        Injection("a", "primary", 0, 0),
     )
     ((began, ended),) = piece.stale
     assert ended - began == pytest.approx(0.01e9 + pieces.STALE_AFTER)
@@ -106,5 +109,5 @@ def test_instances_are_prepared_one_after_another(monkeypatch: pytest.MonkeyPatc
     monkeypatch.setattr(pieces, "CALM", 0.0)
     piece = Piece(None, None, Path(), random.Random(1))  # type: ignore[arg-type]  # both are unused
     load: Any = type("", (), {"flowing": lambda *_, **__: events.append("writes flow")})()
-    piece._prepare(Round((Blow("a", "primary", 0.0, 0.0), Blow("b", "replica", 0.0, 0.0))), load)
+    piece._prepare(Round((Injection("a", "primary", 0.0, 0.0), Injection("b", "replica", 0.0, 0.0))), load)
     assert events == ["the-replica ends something", "whole", "writes flow", "the-primary ends something"]

@@ -34,7 +34,7 @@ SPEC = JobSpec(
 
 UID = "1a2b3c4d-5e6f-7a8b-9c0d-1e2f3a4b5c6d"
 OWNER = {"apiVersion": "matriarch.dev/v1alpha1", "kind": "Backup", "metadata": {"name": "b", "uid": UID}}
-WISH = JobTemplate(
+JOB_TEMPLATE = JobTemplate(
     name="orders-backup-1",
     namespace="prod",
     cluster="orders",

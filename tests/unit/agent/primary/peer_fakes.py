@@ -28,7 +28,7 @@ def _sender(name: str, state: str = "streaming") -> Any:
     return SimpleNamespace(role=STREAM_ROLE, state=state, application_name=f"{name}-{'a' * 12}")
 
 
-async def _told(replicas: ReadableReplicas, *senders: Any) -> frozenset[str]:
+async def _readable_after(replicas: ReadableReplicas, *senders: Any) -> frozenset[str]:
     replicas.readable(senders)
     await asyncio.sleep(0.01)
     return replicas.readable(senders)

@@ -15,7 +15,7 @@ from matriarch.agent.primary.destinations import ReadableReplicas
 from matriarch.agent.primary.routing import EPOCH, LED_BEFORE, Routing, Superseded, endpoints
 from matriarch.common.errors import Unavailable
 from matriarch.decide.instance.routing import REST
-from tests.unit.agent.primary.peer_fakes import ADDRESSES, _Peers, _sender, _told
+from tests.unit.agent.primary.peer_fakes import ADDRESSES, _Peers, _readable_after, _sender
 from tests.unit.support.agent_fakes import FakeInstance
 
 
@@ -43,12 +43,12 @@ async def test_only_streaming_replicas_that_accept_clients_are_readable(peers: _
     peers.says = {"lets_in": True}
     replicas = _readers(peers)
     delayed, no_address = _sender("orders-3"), _sender("orders-4")
-    assert await _told(replicas, _sender("orders-2"), delayed, no_address) == {"orders-2"}
-    assert await _told(replicas, _sender("orders-2"), delayed, no_address) == {"orders-2"}
+    assert await _readable_after(replicas, _sender("orders-2"), delayed, no_address) == {"orders-2"}
+    assert await _readable_after(replicas, _sender("orders-2"), delayed, no_address) == {"orders-2"}
     assert peers.asked == ["orders-2"], "once for each stream"
     assert replicas.readable([_sender("orders-2", "catchup")]) == frozenset()
     peers.says = {"lets_in": False}
-    assert await _told(replicas, _sender("orders-2")) == frozenset(), "its server was started again"
+    assert await _readable_after(replicas, _sender("orders-2")) == frozenset(), "its server was started again"
 
 
 @pytest.mark.parametrize("later", [{"lets_in": True}, {}])
@@ -59,17 +59,17 @@ async def test_replica_with_closed_gate_is_asked_again(
     replicas = _readers(peers)
     for reply in ({"lets_in": False}, Unavailable("no answer")):
         peers.says = reply
-        assert await _told(replicas, _sender("orders-2")) == frozenset()
+        assert await _readable_after(replicas, _sender("orders-2")) == frozenset()
     await asyncio.sleep(0.01)
     peers.says = later
-    assert await _told(replicas, _sender("orders-2")) == {"orders-2"}
+    assert await _readable_after(replicas, _sender("orders-2")) == {"orders-2"}
 
 
 async def test_a_new_stream_does_not_wait_for_the_next_round(peers: _Peers) -> None:
     replicas = _readers(peers)
-    assert await _told(replicas, _sender("orders-2")) == frozenset()
+    assert await _readable_after(replicas, _sender("orders-2")) == frozenset()
     peers.says = {"lets_in": True}
-    assert await _told(replicas, _sender("orders-2"), _sender("orders-1")) == {"orders-1", "orders-2"}
+    assert await _readable_after(replicas, _sender("orders-2"), _sender("orders-1")) == {"orders-1", "orders-2"}
 
 
 def test_a_pod_knows_when_the_write_service_left_it() -> None:
@@ -167,4 +167,4 @@ async def test_after_a_rebuild_only_replicas_with_the_same_icu_serve_reads(
     peers.says = {"lets_in": True, **status}
     replicas = _readers(peers)
     replicas._instance.collations.rebuilt = True
-    assert await _told(replicas, _sender("orders-2")) == readers
+    assert await _readable_after(replicas, _sender("orders-2")) == readers

@@ -17,7 +17,7 @@ from matriarch.jobs.result import Result
 from matriarch.kube.client import Object
 from matriarch.resources.jobs.drill_job import DrillJobTemplate, DrillVolume, drill_job
 from tests.unit.support.backups_namespace import NOW, OFTEN, Namespace, backup, cluster, make, schedule
-from tests.unit.support.sample_jobs import WISH
+from tests.unit.support.sample_jobs import JOB_TEMPLATE
 
 
 @pytest.mark.parametrize(
@@ -205,7 +205,7 @@ async def test_pending_retention_job_picks_up_new_pin(phase: str, pinned: tuple[
 async def test_drill_volume_expires_early_once_result_is_recorded(storage_class: str | None, ttl: int) -> None:
     volume = DrillVolume(size="5Gi", needed=1, storage_class=storage_class)
     found = schedule(**OFTEN)
-    job = drill_job(replace(WISH, name="drill", owner=found), DrillJobTemplate(timeout=600, volume=volume))
+    job = drill_job(replace(JOB_TEMPLATE, name="drill", owner=found), DrillJobTemplate(timeout=600, volume=volume))
     found["status"]["drill"] = {"active": {"backup": "b0", "job": "drill", "startedAt": "2026-03-10T02:00:00Z"}}
     namespace = Namespace(cluster(), found, backup(0), job)
     await reconcile_schedule(Key("BackupSchedule", "prod", "nightly"), namespace.env())

@@ -18,7 +18,7 @@ from matriarch.agent.state import PostgresState, PrimaryState, VolumeState
 from matriarch.common.errors import Refused
 from matriarch.decide.instance.frozen import BELIEVED_FOR, PROBE_EVERY, SECOND
 from tests.unit.agent.election.replay_fakes import END, herd_of, primary, sender
-from tests.unit.agent.primary.peer_fakes import ADDRESSES, _Peers, _sender, _told
+from tests.unit.agent.primary.peer_fakes import ADDRESSES, _Peers, _readable_after, _sender
 from tests.unit.support.agent_fakes import FakeInstance, FakeServer
 from tests.unit.support.herd import A, B, C
 
@@ -128,7 +128,7 @@ async def test_frozen_replica_gets_no_reads_until_the_report_is_cleared_or_expir
     holder.is_frozen = lambda name: instance.Instance.is_frozen(holder, name)
     readers = ReadableReplicas(holder)
     streams = (_sender("orders-2"), _sender("orders-3"))
-    await _told(readers, *streams)
+    await _readable_after(readers, *streams)
     assert readers.readable(streams) == {"orders-2", "orders-3"}
     for cleared_by in ("new report", "expiry"):
         await upstream.report_upstream(holder, "orders-2", frozen=True)

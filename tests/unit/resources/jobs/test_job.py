@@ -15,7 +15,7 @@ from matriarch.repository.spec import STORE_FOLDER
 from matriarch.resources import names
 from matriarch.resources.jobs import job as module
 from matriarch.resources.jobs.job import DEADLINE, JobTemplate, deadline, job, job_name, labels, logical_memory
-from tests.unit.support.sample_jobs import UID, WISH
+from tests.unit.support.sample_jobs import JOB_TEMPLATE, UID
 
 
 def pod(template: JobTemplate) -> dict[str, Any]:
@@ -28,17 +28,17 @@ def test_mount_paths_match_the_engine() -> None:
 
 
 def test_only_permanent_failures_end_the_job_without_retry() -> None:
-    spec = job(WISH)["spec"]
+    spec = job(JOB_TEMPLATE)["spec"]
     final = next(r["onExitCodes"] for r in spec["podFailurePolicy"]["rules"] if r["action"] == "FailJob")
     assert final["operator"] == "In"
     assert set(final["values"]) == {Exit.REFUSED, Exit.CORRUPT}
-    assert final["containerName"] == pod(WISH)["containers"][0]["name"]
+    assert final["containerName"] == pod(JOB_TEMPLATE)["containers"][0]["name"]
     assert 0 < spec["backoffLimit"] < 10
-    assert pod(WISH)["restartPolicy"] == "Never", "podFailurePolicy requires it"
+    assert pod(JOB_TEMPLATE)["restartPolicy"] == "Never", "podFailurePolicy requires it"
 
 
 def test_the_result_is_read_from_the_file_and_not_from_the_log() -> None:
-    assert pod(WISH)["containers"][0]["terminationMessagePolicy"] == "File"
+    assert pod(JOB_TEMPLATE)["containers"][0]["terminationMessagePolicy"] == "File"
     assert RESULT_LIMIT == 4096
 
 
@@ -48,14 +48,14 @@ def test_memory_limit_grows_with_database_size(tib: float, limit: str) -> None:
 
 
 def test_no_token_is_mounted_without_service_account() -> None:
-    assert pod(WISH)["automountServiceAccountToken"] is True
-    without = pod(replace(WISH, account=None))
+    assert pod(JOB_TEMPLATE)["automountServiceAccountToken"] is True
+    without = pod(replace(JOB_TEMPLATE, account=None))
     assert without["automountServiceAccountToken"] is False
     assert "serviceAccountName" not in without
 
 
 def test_password_is_passed_by_secret_reference() -> None:
-    container = pod(replace(WISH, password="orders-superuser"))["containers"][0]
+    container = pod(replace(JOB_TEMPLATE, password="orders-superuser"))["containers"][0]
     values = {e["name"]: e.get("value") for e in container["env"]}
     assert values["PGPASSWORD"] is None
     reference = next(e["valueFrom"] for e in container["env"] if e["name"] == "PGPASSWORD")
@@ -63,8 +63,8 @@ def test_password_is_passed_by_secret_reference() -> None:
 
 
 def test_member_volume_is_mounted_read_only_on_same_node() -> None:
-    assert "affinity" not in pod(WISH)
-    spec = pod(replace(WISH, member="orders-2"))
+    assert "affinity" not in pod(JOB_TEMPLATE)
+    spec = pod(replace(JOB_TEMPLATE, member="orders-2"))
     (term,) = spec["affinity"]["podAffinity"]["requiredDuringSchedulingIgnoredDuringExecution"]
     assert term["topologyKey"] == "kubernetes.io/hostname"
     assert term["labelSelector"]["matchLabels"].items() <= names.labels("orders", "orders-2").items()
@@ -79,11 +79,14 @@ def test_member_volume_is_mounted_read_only_on_same_node() -> None:
 @pytest.mark.parametrize("member", [None, "orders-2"])
 def test_job_prefers_node_where_store_volume_is_in_use(member: str | None) -> None:
     claim = "a-claim-s-name-may-be-longer-than-a-label-" + "x" * 200
-    spec = pod(replace(WISH, claim=claim, member=member))
+    spec = pod(replace(JOB_TEMPLATE, claim=claim, member=member))
     near_volume, near_instance = spec["affinity"]["podAffinity"]["preferredDuringSchedulingIgnoredDuringExecution"]
-    assert near_instance["podAffinityTerm"]["labelSelector"]["matchLabels"]["matriarch.dev/cluster"] == WISH.cluster
+    assert (
+        near_instance["podAffinityTerm"]["labelSelector"]["matchLabels"]["matriarch.dev/cluster"]
+        == JOB_TEMPLATE.cluster
+    )
     assert near_instance["weight"] < near_volume["weight"]
-    other = job(replace(WISH, cluster="billing", purpose="drill", claim=claim))["spec"]["template"]["metadata"][
+    other = job(replace(JOB_TEMPLATE, cluster="billing", purpose="drill", claim=claim))["spec"]["template"]["metadata"][
         "labels"
     ]
     assert near_volume["podAffinityTerm"]["labelSelector"]["matchLabels"].items() <= other.items()
@@ -93,7 +96,7 @@ def test_job_prefers_node_where_store_volume_is_in_use(member: str | None) -> No
 
 def test_job_pod_lacks_cluster_labels() -> None:
     """Services, disruption budgets and the controller's queries select by these labels."""
-    template = job(WISH)["spec"]["template"]["metadata"]["labels"]
+    template = job(JOB_TEMPLATE)["spec"]["template"]["metadata"]["labels"]
     assert not set(names.selector("orders").items()) <= set(template.items())
     assert names.CLUSTER_LABEL not in template
     assert template["app.kubernetes.io/managed-by"] == "matriarch", "the controller watches this label"
@@ -111,21 +114,21 @@ def test_names_fit_limit_and_differ_per_attempt(purpose: str) -> None:
 
 
 def test_job_is_protected_from_autoscalers_and_preemption() -> None:
-    annotations = job(WISH)["spec"]["template"]["metadata"]["annotations"]
+    annotations = job(JOB_TEMPLATE)["spec"]["template"]["metadata"]["annotations"]
     assert annotations["cluster-autoscaler.kubernetes.io/safe-to-evict"] == "false"
     assert annotations["karpenter.sh/do-not-disrupt"] == "true"
-    assert "priorityClassName" not in pod(WISH)
-    assert pod(replace(WISH, priority_class="databases"))["priorityClassName"] == "databases"
+    assert "priorityClassName" not in pod(JOB_TEMPLATE)
+    assert pod(replace(JOB_TEMPLATE, priority_class="databases"))["priorityClassName"] == "databases"
 
 
 def test_only_kept_job_has_no_ttl() -> None:
-    assert job(WISH)["spec"]["ttlSecondsAfterFinished"] > 0
-    assert "ttlSecondsAfterFinished" not in job(replace(WISH, keep=True))["spec"]
-    assert job(replace(WISH, suspended=True))["spec"]["suspend"] is True
+    assert job(JOB_TEMPLATE)["spec"]["ttlSecondsAfterFinished"] > 0
+    assert "ttlSecondsAfterFinished" not in job(replace(JOB_TEMPLATE, keep=True))["spec"]
+    assert job(replace(JOB_TEMPLATE, suspended=True))["spec"]["suspend"] is True
 
 
 def test_target_volume_is_writable_and_released_soon() -> None:
-    template = replace(WISH, fills="copy-1", command=("python", "-m", "x"), memory="3Gi")
+    template = replace(JOB_TEMPLATE, fills="copy-1", command=("python", "-m", "x"), memory="3Gi")
     template = replace(template, requests={"cpu": "1", "memory": "2Gi"})
     spec = pod(template)
     assert {"name": "data", "persistentVolumeClaim": {"claimName": "copy-1"}} in spec["volumes"]
@@ -133,7 +136,7 @@ def test_target_volume_is_writable_and_released_soon() -> None:
     assert {"name": "data", "mountPath": module.MEMBER_PATH} in container["volumeMounts"]
     assert container["command"] == ["python", "-m", "x"]
     assert container["resources"] == {"requests": {"cpu": "1", "memory": "2Gi"}, "limits": {"memory": "3Gi"}}
-    for mounts in (template, replace(WISH, member="orders-2")):
+    for mounts in (template, replace(JOB_TEMPLATE, member="orders-2")):
         kept = job(mounts)["spec"]["ttlSecondsAfterFinished"]
         assert kept <= 600, "a claim is not deleted while an ended Pod names it"
 

@@ -24,7 +24,7 @@ from matriarch.repository import records
 from matriarch.repository.spec import ClusterIdentity, LocalStore, StoreSpec
 from matriarch.resources.jobs.drill_job import FOLDER, DrillJobTemplate, DrillVolume, drill_job
 from tests.support.metric_samples import samples
-from tests.unit.support.sample_jobs import WISH
+from tests.unit.support.sample_jobs import JOB_TEMPLATE
 
 DRILL = DrillJobTemplate(timeout=600, volume=DrillVolume(size="5Gi", needed=1 << 30))
 
@@ -32,7 +32,7 @@ DRILL = DrillJobTemplate(timeout=600, volume=DrillVolume(size="5Gi", needed=1 <<
 def pod(drill: DrillJobTemplate = DRILL, **overrides: Any) -> dict[str, Any]:
     from dataclasses import replace
 
-    found: dict[str, Any] = drill_job(replace(WISH, tls=None, **overrides), drill)["spec"]["template"]["spec"]
+    found: dict[str, Any] = drill_job(replace(JOB_TEMPLATE, tls=None, **overrides), drill)["spec"]["template"]["spec"]
     return found
 
 
@@ -48,7 +48,7 @@ def test_pod_can_write_only_to_its_own_volume() -> None:
 
 
 def test_job_has_deadline_and_retry_limit() -> None:
-    spec = drill_job(WISH, DRILL)["spec"]
+    spec = drill_job(JOB_TEMPLATE, DRILL)["spec"]
     assert spec["activeDeadlineSeconds"] > DRILL.timeout
     assert 0 < spec["backoffLimit"] < 5
     assert spec["ttlSecondsAfterFinished"] > 3600, "the log must outlast a nightly run"
