@@ -19,6 +19,8 @@ from pathlib import Path
 from dev.host import DevError, run, succeeds
 from dev.kubebox.names import Cluster, Node
 
+_BRIDGE_NETFILTER = Path("/proc/sys/net/bridge/bridge-nf-call-iptables")
+
 
 class Direction(StrEnum):
     """Which way a cable is cut, as the node sees it."""
@@ -31,6 +33,7 @@ class Direction(StrEnum):
 def make(cluster: Cluster) -> None:
     """Bridge, gateway, routes and address translation; nodes are plugged in one by one."""
     _refuse_taken_ranges(cluster)
+    _load_bridge_netfilter()
     Path("/proc/sys/net/ipv4/ip_forward").write_text("1")
     run("ip", "link", "add", cluster.bridge, "type", "bridge", "forward_delay", "0")
     run("ip", "address", "add", f"{cluster.machine}/24", "dev", cluster.bridge)
@@ -41,6 +44,15 @@ def make(cluster: Cluster) -> None:
         run("ip", "route", "replace", node.pods, "via", node.address)
         run("ip", "-n", cluster.gateway_netns, "route", "replace", node.pods, "via", node.address)
     _rules(cluster)
+
+
+def _load_bridge_netfilter() -> None:
+    """Without br_netfilter, a Pod gets no reply from a Service whose endpoint is on the same node.
+
+    The kernel loads the other modules that a cluster needs on first use, but not this one.
+    """
+    if not _BRIDGE_NETFILTER.exists() and not succeeds("modprobe", "br_netfilter", timeout=60):
+        raise DevError("Services need the kernel module br_netfilter; run `modprobe br_netfilter` on the host")
 
 
 def _refuse_taken_ranges(cluster: Cluster) -> None:
@@ -82,7 +94,6 @@ def _cable(cluster: Cluster, netns: str, link: str, address: str) -> None:
         "net.bridge.bridge-nf-call-iptables": 1,
     }
     words = [f"{key}={value}" for key, value in settings.items()]
-    # A kernel without br_netfilter lacks the last; then bridged packets are left alone anyway.
     succeeds("nsenter", f"--net=/run/netns/{netns}", "sysctl", "-qew", *words)
 
 
