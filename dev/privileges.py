@@ -17,9 +17,9 @@ import tempfile
 from pathlib import Path
 
 from dev.host import STATE, DevError, MissingPrerequisiteError, run
+from dev.kubebox import cgroups
 
 PREREQUISITE = "privileged root on Linux"
-_CGROUPS = Path("/sys/fs/cgroup")
 
 
 def _create_namespaces() -> None:
@@ -27,8 +27,7 @@ def _create_namespaces() -> None:
 
 
 def _create_cgroup() -> None:
-    unified = (_CGROUPS / "cgroup.controllers").exists()
-    Path(tempfile.mkdtemp(prefix="matriarch.probe.", dir=_CGROUPS if unified else _CGROUPS / "memory")).rmdir()
+    Path(tempfile.mkdtemp(prefix="matriarch.probe.", dir=cgroups.folder("/", "memory"))).rmdir()
 
 
 def _open_loop_control() -> None:
@@ -66,7 +65,7 @@ def obstacle() -> str:
             probe()
         except (DevError, OSError):
             return f"this process cannot {action}"
-    return ""
+    return cgroups.obstacle()
 
 
 def is_privileged() -> bool:

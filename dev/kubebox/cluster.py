@@ -15,7 +15,19 @@ from pathlib import Path
 
 from dev import programs
 from dev.host import CACHE, PROJECT, DevError, lock, need_tools, say, unmount_below
-from dev.kubebox import controlplane, dns, names, network, node, nodeimages, provisioner, seed, slowness, volumes
+from dev.kubebox import (
+    cgroups,
+    controlplane,
+    dns,
+    names,
+    network,
+    node,
+    nodeimages,
+    provisioner,
+    seed,
+    slowness,
+    volumes,
+)
 from dev.kubebox.api import Api, ApiError
 from dev.kubebox.names import Cluster
 from dev.kubebox.processes import Processes, gone, in_namespace_or_cgroup, kill
@@ -275,7 +287,7 @@ def _down(cluster: Cluster) -> None:
         volume.remove()
     unmount_below(cluster.folder)
     network.remove(cluster)
-    node.remove_cgroup(cluster.cgroup)
+    cgroups.remove(cluster.cgroup)
     _remove_log_links(cluster)
     shutil.rmtree(cluster.folder, ignore_errors=True)
     shutil.rmtree(cluster.run, ignore_errors=True)

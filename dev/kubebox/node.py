@@ -6,18 +6,21 @@ A node that is killed loses what a machine loses that is switched off: every pro
 
 from __future__ import annotations
 
-import contextlib
 import json
 import shutil
 import signal
 from pathlib import Path
 
 from dev.host import DevError, succeeds, unmount_below
-from dev.kubebox import network, pki
+from dev.kubebox import cgroups, network, pki
 from dev.kubebox.names import DOMAIN, Cluster, Node
 from dev.kubebox.processes import Processes, gone, in_namespace_or_cgroup, kill, started_at
 
 PAUSE = "localhost/matriarch/pause:1"
+
+# Together, a cluster's Pods get as much CPU as this many programs of the host. With the default of one, other work
+# starves their heartbeats, and databases fail over.
+_CPU_WEIGHT = 8
 
 # Lowering a process's score needs CAP_SYS_RESOURCE, which even root may lack: no pod would start there.
 _CONTAINERD = """\
@@ -132,7 +135,8 @@ def start(node: Node, processes: Processes, binary: Path) -> None:
     if not node.netns_path.exists():
         network.plug(node)
     node.run.mkdir(parents=True, exist_ok=True)
-    _make_cgroup(node.cgroup)
+    cgroups.create(node.cgroup)
+    cgroups.set_cpu_weight(node.cluster.cgroup, _CPU_WEIGHT)
     start_containerd(node, processes)
     processes.start(
         f"{node.name}-kubelet",
@@ -177,45 +181,4 @@ def forget(node: Node) -> None:
     unmount_below(node.folder / "kubelet" / "pods")
     network.unplug(node)
     shutil.rmtree(node.run, ignore_errors=True)
-    remove_cgroup(node.cgroup)
-
-
-def _hierarchies() -> list[Path]:
-    """The one of cgroup version 2, or all of version 1 (and the one without controllers beside them)."""
-    top = Path("/sys/fs/cgroup")
-    if (top / "cgroup.controllers").exists():
-        return [top]
-    return [p for p in top.iterdir() if p.is_dir() and not p.is_symlink()]
-
-
-# All pods of a cluster together weigh as much as this many programs of the machine. With the default of one, whatever
-# else the machine does starves them, and databases fail over because their heartbeats get no processor.
-WEIGHT = 8
-
-
-def _make_cgroup(name: str) -> None:
-    """The kubelet wants its root to exist in every hierarchy; version 1 also wants cpusets filled in from the top."""
-    for top in _hierarchies():
-        path = top
-        cluster = path / name.strip("/").split("/")[0]
-        cluster.mkdir(exist_ok=True)
-        for file, default in (("cpu.shares", 1024), ("cpu.weight", 100)):
-            if (cluster / file).exists():
-                (cluster / file).write_text(str(WEIGHT * default))
-        for part in name.strip("/").split("/"):
-            path /= part
-            path.mkdir(exist_ok=True)
-            for file in ("cpuset.cpus", "cpuset.mems"):
-                if (path / file).exists() and not (path / file).read_text().strip():
-                    with contextlib.suppress(OSError):  # version 2 inherits, and may not allow it to be written
-                        (path / file).write_text((path.parent / file).read_text())
-
-
-def remove_cgroup(name: str) -> None:
-    """Remove a control group and all below it from every hierarchy; they hold no process any more."""
-    for top in _hierarchies():
-        path = top / name.strip("/")
-        folders = sorted((p for p in path.rglob("*") if p.is_dir()), reverse=True) if path.exists() else []
-        for folder in [*folders, path]:
-            with contextlib.suppress(OSError):  # gone, or the kernel is still emptying it: an empty group harms nobody
-                folder.rmdir()
+    cgroups.remove(node.cgroup)

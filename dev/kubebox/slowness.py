@@ -1,6 +1,6 @@
 """Make containers, volumes or the whole machine slow, with control groups.
 
-Each fault is a context manager. `reset` removes what a killed run left behind. Cgroup v2 is untested.
+Each fault is a context manager. `reset` removes what a killed run left behind.
 """
 
 from __future__ import annotations
@@ -13,28 +13,18 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from dev.host import DevError, run
+from dev.kubebox import cgroups
 from dev.kubebox.names import Cluster
 
-CGROUPS = Path("/sys/fs/cgroup")
 PERIOD_MICROSECONDS = 100_000  # the kubelet's default
 
 
-def _is_v2() -> bool:
-    return (CGROUPS / "cgroup.controllers").exists()
-
-
-def _root(controller: str) -> Path:
-    return CGROUPS if _is_v2() else CGROUPS / controller
-
-
 def _cgroup_of(pid: int, controller: str) -> Path:
-    with contextlib.suppress(OSError):
-        for line in Path(f"/proc/{pid}/cgroup").read_text().splitlines():
-            _, controllers, path = line.split(":", 2)
-            # An exiting process reports the root cgroup, which must never be limited in its place.
-            if path != "/" and (_is_v2() or controller in controllers.split(",")):
-                return _root(controller) / path.lstrip("/")
-    raise DevError(f"process {pid} has exited, or has no {controller} cgroup")
+    cgroup = cgroups.of_process(pid, controller)
+    # An exiting process reports the root cgroup, which must never be limited in its place.
+    if cgroup == cgroups.folder("/", controller):
+        raise DevError(f"process {pid} has exited, or is not in a container")
+    return cgroup
 
 
 def _write(file: Path, value: str) -> None:
@@ -60,7 +50,7 @@ def _restore_quota(saved: Path) -> None:
 def cpu_starved(cluster: Cluster, pid: int, millicores: int) -> Iterator[None]:
     """Limit the CPU of the container that runs `pid`. The kernel's minimum is 10 millicores."""
     cgroup = _cgroup_of(pid, "cpu")
-    quota = cgroup / ("cpu.max" if _is_v2() else "cpu.cfs_quota_us")
+    quota = cgroup / ("cpu.max" if cgroups.is_v2() else "cpu.cfs_quota_us")
     saved = _saved_quotas(cluster) / cgroup.name
     saved.parent.mkdir(exist_ok=True)
     saved.write_text(f"{quota}\n{quota.read_text()}")
@@ -86,12 +76,12 @@ def _limit_writes(cluster: Cluster, volume: Path, bytes_per_second: int | None) 
         raise DevError(f"{volume} is not a mounted volume of the cluster {cluster.name}")
     number = volume.stat().st_dev
     device = f"{os.major(number)}:{os.minor(number)}"
-    pods = _root("blkio") / cluster.cgroup.lstrip("/")
-    if _is_v2():
+    pods = cgroups.folder(cluster.cgroup, "blkio")
+    if cgroups.is_v2():
         _write(pods / "io.max", f"{device} wbps={bytes_per_second or 'max'}")
         return
     # In v1, limits are not inherited, and background writeback is charged to the root cgroup.
-    for cgroup in (_root("blkio"), *(Path(folder) for folder, _, _ in os.walk(pods))):
+    for cgroup in (cgroups.folder("/", "blkio"), *(Path(folder) for folder, _, _ in os.walk(pods))):
         _write(cgroup / "blkio.throttle.write_bps_device", f"{device} {bytes_per_second or 0}")
 
 
@@ -143,17 +133,18 @@ def machine_busy(cluster: Cluster, processes: int) -> Iterator[None]:
     The scheduler treats all processes of one session as a single program, which the Pods would hardly notice. These
     get a top-level cgroup with the weight of as many separate programs.
     """
-    cgroup = _root("cpu") / f"{cluster.cgroup.lstrip('/')}.busy"
-    cgroup.mkdir(exist_ok=True)
+    name = _busy_cgroup(cluster)
     try:
-        if _is_v2():
-            _write(cgroup / "cpu.weight", str(min(100 * processes, 10_000)))
-        else:
-            _write(cgroup / "cpu.shares", str(1024 * processes))
-        with _spinning(cgroup, processes):
+        cgroups.create(name)
+        cgroups.set_cpu_weight(name, processes)
+        with _spinning(cgroups.folder(name, "cpu"), processes):
             yield
     finally:
-        cgroup.rmdir()
+        cgroups.remove(name)
+
+
+def _busy_cgroup(cluster: Cluster) -> str:
+    return f"{cluster.cgroup}.busy"
 
 
 def available_cpu(pid: int, seconds: float = 2.0) -> float:
@@ -166,7 +157,8 @@ def available_cpu(pid: int, seconds: float = 2.0) -> float:
 
 
 def reset(cluster: Cluster) -> None:
-    """Restore the CPU quotas and write rates of a cluster."""
+    """Restore the CPU quotas and write rates of a cluster, and remove the cgroup of its busy processes."""
+    cgroups.remove(_busy_cgroup(cluster))
     for saved in _saved_quotas(cluster).glob("*"):
         _restore_quota(saved)
     for volume in cluster.folder.glob("volumes/*/*/mount"):

@@ -4,15 +4,14 @@ from __future__ import annotations
 
 import asyncio
 import os
-import secrets
 import signal
 from collections.abc import Iterator
 from contextlib import closing, contextmanager, suppress
-from pathlib import Path
 
 import asyncpg
 import pytest
 
+from dev.kubebox import cgroups
 from matriarch.agent.postgres.facts import WalSender
 from matriarch.common.errors import Refused, Unavailable
 from matriarch.decide.instance.sync_commit_overrides import SyncCommitOverride, warnings
@@ -265,20 +264,14 @@ async def test_who_has_commits_not_wait_is_found(box: Box) -> None:
 @contextmanager
 def _no_more_processes(postmaster: int) -> Iterator[None]:
     """As when a Pod has as many as it may: the postmaster can't fork."""
-    root, everything = Path("/sys/fs/cgroup"), Path("/sys/fs/cgroup/cgroup.procs")
-    if everything.exists():
-        (root / "cgroup.subtree_control").write_text("+pids")
-    else:
-        root, everything = root / "pids", root / "pids" / "cgroup.procs"
-    folder = root / f"matriarch-test-{secrets.token_hex(4)}"
-    folder.mkdir()
-    try:
+    with cgroups.temporary("pids") as folder:
         (folder / "pids.max").write_text("1")
+        original = cgroups.of_process(postmaster, "pids")
         (folder / "cgroup.procs").write_text(str(postmaster))
-        yield
-    finally:
-        everything.write_text(str(postmaster))
-        folder.rmdir()
+        try:
+            yield
+        finally:
+            (original / "cgroup.procs").write_text(str(postmaster))
 
 
 async def test_who_can_fork_no_more_answers_all_the_same(box: Box) -> None:

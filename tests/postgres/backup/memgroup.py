@@ -3,15 +3,14 @@
 from __future__ import annotations
 
 import contextlib
-import secrets
 import subprocess
-import time
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
-_ROOT = Path("/sys/fs/cgroup")
+from dev.kubebox import cgroups
+from dev.privileges import need_privileges
 
 
 @dataclass(frozen=True)
@@ -40,22 +39,12 @@ class MemoryGroup:
 
 @contextmanager
 def memory_group(limit: int) -> Iterator[MemoryGroup]:
-    """Raises OSError where none can be made."""
-    v2 = (_ROOT / "cgroup.controllers").exists()
-    folder = (_ROOT if v2 else _ROOT / "memory") / f"matriarch-test-{secrets.token_hex(4)}"
-    if v2:
-        (_ROOT / "cgroup.subtree_control").write_text("+memory")
-    folder.mkdir()
-    try:
+    """Yield a new cgroup that may use `limit` bytes."""
+    need_privileges("a memory limit")
+    v2 = cgroups.is_v2()
+    with cgroups.temporary("memory") as folder:
         (folder / ("memory.max" if v2 else "memory.limit_in_bytes")).write_text(str(limit))
         if v2:
-            with contextlib.suppress(OSError):
+            with contextlib.suppress(OSError):  # the kernel may not account for swap
                 (folder / "memory.swap.max").write_text("0")
         yield MemoryGroup(folder, v2)
-    finally:
-        for _ in range(50):
-            try:
-                folder.rmdir()
-                break
-            except OSError:
-                time.sleep(0.1)

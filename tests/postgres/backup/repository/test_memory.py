@@ -47,11 +47,8 @@ def big(source: Postgres) -> Iterator[str]:
 
 @pytest.fixture
 def group() -> Iterator[MemoryGroup]:
-    try:
-        with memory_group(LIMIT) as found:
-            yield found
-    except OSError as error:
-        pytest.skip(f"no cgroup can be made here: {error}")
+    with memory_group(LIMIT) as found:
+        yield found
 
 
 def run(group: MemoryGroup, folder: Path, **spec: Any) -> tuple[Result, int]:
@@ -138,6 +135,7 @@ def test_the_limit_is_one(group: MemoryGroup) -> None:
     """The same box ends a program that holds it all."""
     process = group.popen([sys.executable, "-c", "x = bytearray(400 << 20)"], os.environ, stderr=subprocess.DEVNULL)
     assert process.wait(60) != 0
+    assert group.killed() == 1
 
 
 FILES = 20_000
