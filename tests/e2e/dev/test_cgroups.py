@@ -1,6 +1,7 @@
 """Limits, faults and clean-up on a one-node cluster. The timeouts allow for an emulated machine."""
 
 import os
+from contextlib import closing
 
 import pytest
 
@@ -10,13 +11,15 @@ from bench.soak.peaks import PodPeaks
 from dev import images
 from dev.kubebox import cgroups, faults, nodeimages, slowness
 from dev.kubebox import cluster as lifecycle
-from dev.kubectl import Kubectl, wait
+from dev.kubebox.api import Api
+from dev.kubectl import Kubectl, holds, wait
 
 pytestmark = pytest.mark.timeout(900)
 
 NAME = os.environ.get("TEST_CLUSTER", "test")[:12] + "-cgroups"
 MIB = 2**20
 TIMEOUT = 300
+NAMESPACE = "/api/v1/namespaces/default"
 
 
 @pytest.fixture(scope="module")
@@ -28,8 +31,10 @@ def cluster():
 
 
 @pytest.fixture(scope="module")
-def kubectl(cluster):
-    return Kubectl(cluster.kubeconfig)
+def api(cluster):
+    """Under emulation, `kubectl apply` times out while it downloads the schema."""
+    with closing(Api(cluster, timeout=TIMEOUT)) as connection:
+        yield connection
 
 
 @pytest.fixture(scope="module")
@@ -39,28 +44,31 @@ def image(cluster):
     return built.name
 
 
-def manifest(kind, name, spec):
-    return {"apiVersion": "v1", "kind": kind, "metadata": {"name": name, "labels": {"app": name}}, "spec": spec}
+def create(api, kind, name, spec):
+    manifest = {"apiVersion": "v1", "kind": kind, "metadata": {"name": name, "labels": {"app": name}}, "spec": spec}
+    return api.apply(f"{NAMESPACE}/{kind.lower()}s/{name}", manifest)
 
 
-def limited_pod(name, image, command, **spec):
+def get_pod(api, name):
+    return api.call("GET", f"{NAMESPACE}/pods/{name}")
+
+
+def create_limited_pod(api, name, image, command, **spec):
     limits = {"cpu": "500m", "memory": "200Mi"}
     container = {"name": name, "image": image, "command": command, "resources": {"limits": limits}}
-    return manifest("Pod", name, {"containers": [container], **spec})
+    return create(api, "Pod", name, {"containers": [container], **spec})
 
 
 @pytest.fixture(scope="module")
-def pod_uid(kubectl, image):
+def pod_uid(api, image):
     """Create a web server with limits, a volume and a Service."""
     claim = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "300Mi"}}}
     volume = {"name": "data", "persistentVolumeClaim": {"claimName": "data"}}
-    kubectl.apply(
-        manifest("PersistentVolumeClaim", "data", claim),
-        manifest("Service", "web", {"selector": {"app": "web"}, "ports": [{"port": 8000}]}),
-        limited_pod("web", image, ["python", "-m", "http.server"], volumes=[volume]),
-    )
-    kubectl.run("wait", "--for=condition=Ready", "pod/web", f"--timeout={TIMEOUT}s", timeout=TIMEOUT + 30)
-    return kubectl.need("pod", "web", "default")["metadata"]["uid"]
+    create(api, "PersistentVolumeClaim", "data", claim)
+    create(api, "Service", "web", {"selector": {"app": "web"}, "ports": [{"port": 8000}]})
+    pod = create_limited_pod(api, "web", image, ["python", "-m", "http.server"], volumes=[volume])
+    wait("the Pod's readiness", lambda: holds(get_pod(api, "web"), "Ready"), timeout=TIMEOUT, poll=1)
+    return pod["metadata"]["uid"]
 
 
 @pytest.fixture
@@ -68,11 +76,11 @@ def pid(pod_uid):
     return first_process(pod_processes(pod_uid))
 
 
-def exit_code(kubectl, name, image, command):
-    kubectl.apply(limited_pod(name, image, command, restartPolicy="Never"))
+def exit_code(api, name, image, command):
+    create_limited_pod(api, name, image, command, restartPolicy="Never")
 
     def terminated():
-        statuses = kubectl.need("pod", name, "default")["status"].get("containerStatuses")
+        statuses = get_pod(api, name)["status"].get("containerStatuses")
         return statuses and statuses[0]["state"].get("terminated")
 
     return wait("the container's exit", terminated, timeout=TIMEOUT, poll=1)["exitCode"]
@@ -83,21 +91,21 @@ def cpu_quota(pid):
     return int(file.read_text().split()[0])
 
 
-def test_product_reads_memory_limit_and_use(kubectl, pod_uid):
+def test_product_reads_memory_limit_and_use(cluster, pod_uid):
     code = """
 from matriarch.agent.settings import _memory_limit
 from matriarch.monitor.container import memory_bytes
 held = b"x" * 64 * 2**20
 print(_memory_limit(), memory_bytes())
 """
-    output = kubectl.run("exec", "web", "--", "python", "-c", code, timeout=TIMEOUT)
+    output = Kubectl(cluster.kubeconfig).run("exec", "web", "--", "python", "-c", code, timeout=TIMEOUT)
     limit, used = map(int, output.split())
     assert limit == 200 * MIB
     assert 64 * MIB < used < limit
 
 
-def test_pod_above_memory_limit_is_killed(kubectl, image):
-    assert exit_code(kubectl, "large", image, ["python", "-c", "b'x' * 2**29"]) == 137
+def test_pod_above_memory_limit_is_killed(api, image):
+    assert exit_code(api, "large", image, ["python", "-c", "b'x' * 2**29"]) == 137
 
 
 def test_cpu_limit_is_lowered_and_restored(cluster, pid):
@@ -123,10 +131,10 @@ def test_busy_processes_get_their_own_cgroup(cluster):
     assert not busy.exists()
 
 
-def test_pod_reaches_service_on_its_own_node(kubectl, image, pod_uid):
+def test_pod_reaches_service_on_its_own_node(api, image, pod_uid):
     """This needs br_netfilter, which most distributions build as a module."""
     request = ["curl", "--fail", "--max-time", "5", "--retry", "4", "--retry-all-errors", "http://web:8000/"]
-    assert exit_code(kubectl, "client", image, request) == 0
+    assert exit_code(api, "client", image, request) == 0
 
 
 def test_benchmarks_find_the_container(cluster, pod_uid):
