@@ -348,5 +348,5 @@ class TestPermissions:
                 "auth", "can-i", verb, *resource.split(), "-n", cluster_world.namespace, f"--as={account}"
             )
         except KubectlError as e:
-            answer = e.said or "no"
+            answer = e.stderr or "no"
         assert answer.strip().startswith("yes") == allowed

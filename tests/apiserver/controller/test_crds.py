@@ -89,7 +89,7 @@ def test_the_parameters_of_a_restore_cannot_change(http: Http, namespace: str) -
 def test_kubectl_prints_the_validation_message(crds: Kubectl, namespace: str) -> None:
     with pytest.raises(KubectlError) as refused:
         _apply(crds, namespace, manifest("DatabaseCluster", {"parameters": {"hba_file": "x"}}))
-    assert refused.value.said == (
+    assert refused.value.stderr == (
         'The DatabaseCluster "orders" is invalid: spec.parameters: Invalid value: "object": parameter hba_file is'
         " managed by Matriarch: file locations in the container are fixed. Remove it from parameters"
     )
