@@ -23,7 +23,7 @@ export PYTHONPATH=operator:.
 
 # package:what it is wanted for. A program that came another way (Docker's own containerd, say) is left as it is.
 DEBIAN_PACKAGES="buildah:buildah ca-certificates:/etc/ssl/certs/ca-certificates.crt conntrack:conntrack containerd:ctr
-containernetworking-plugins:/usr/lib/cni/bridge debootstrap:debootstrap gcc:cc iproute2:tc iptables:iptables libc6-dev:/usr/include/stdio.h
+containernetworking-plugins:/usr/lib/cni/bridge debootstrap:debootstrap gcc:cc iproute2:tc iptables:iptables kmod:modprobe libc6-dev:/usr/include/stdio.h
 mmdebstrap:mmdebstrap mount:losetup nftables:nft procps:sysctl runc:runc spin:spin util-linux:nsenter xfsprogs:mkfs.xfs"
 
 # Go's own installer puts it there, which is on the path of login shells alone.
