@@ -116,7 +116,7 @@ def run_command(command: str, names: Sequence[str], pytest_args: Sequence[str]) 
         privileges.need_privileges("with CLUSTER set, no test may be left out, so the run")
     elif reason := privileges.obstacle():
         print(f"Tests that need {privileges.PREREQUISITE} will be left out: {reason}.", flush=True)
-        runner = replace(runner, partial=True)
+    runner = replace(runner, partial=not must_be_complete)
     # End-to-end tests connect to the addresses of Services, which kind does not route to the host.
     os.environ["CLUSTER"] = os.environ.get("CLUSTER") or "kubebox"
     selected = select_areas(areas, {"area": names, "test": [CORE]}.get(command, list(areas)))

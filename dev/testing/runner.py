@@ -16,7 +16,7 @@ from pathlib import Path
 
 from dev.clusters import cluster
 from dev.host import PROJECT, DevError
-from dev.machine.privileges import PREREQUISITE
+from dev.machine.privileges import PREREQUISITE, is_privileged
 from dev.testing.results import Report, Summary, parse_reports, summarize, tests_to_retry
 from dev.testing.stages import HELM_LINT, Stage
 
@@ -101,7 +101,7 @@ class Runner:
             junit.unlink(missing_ok=True)
             command += ["-p", "dev.testing.plugin", f"--results={results}", f"--junitxml={junit}", *stage.tests]
             command += ["--skip-missing", "-rfE"] if self.partial else []  # the summary lists the skipped tests
-            if self.partial and stage.needs_root:  # pytest still collects these tests, so that they are counted
+            if self.partial and stage.needs_root and not is_privileged():  # collected only to be counted
                 command += [f"--skip-all=needs {PREREQUISITE}", "--numprocesses=0"]
         environment = {
             "HYPOTHESIS_PROFILE": "fixed",

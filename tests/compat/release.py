@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import json
+import lzma
 import os
+import shutil
 import subprocess
 import sys
 import tarfile
@@ -14,7 +16,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
 
-from dev.host import PROJECT, DevError, run, succeeds
+from dev.host import PROJECT, MissingPrerequisiteError, run, succeeds
 
 _INHERITED = ("PATH", "LANG", "TMPDIR")
 
@@ -53,15 +55,20 @@ class Release:
                 archive.add(path, path.relative_to(folder), recursive=False)
 
     def unpack(self, name: str, folder: Path, *members: str) -> Path:
-        run("tar", "-xf", self.data / f"{name}.tar.xz", "-C", folder, *members)
+        # A minimal Debian has tar, but not xz.
+        with lzma.open(self.data / f"{name}.tar.xz") as compressed, tempfile.NamedTemporaryFile() as archive:
+            shutil.copyfileobj(compressed, archive)
+            archive.flush()
+            run("tar", "-xf", archive.name, "-C", folder, *members)
         return folder
 
     def check_out(self, folder: Path) -> Path:
         """Write the files of the release into an empty folder. Raises DevError if the clone lacks its commit."""
         if not succeeds("git", "-C", PROJECT, "cat-file", "-e", f"{self.commit}^{{commit}}"):
-            raise DevError(
+            raise MissingPrerequisiteError(
                 f"the commit {self.commit[:8]} of release {self} is not in {PROJECT}; "
-                "use a git clone with the full history, or run `git fetch --unshallow`"
+                "use a git clone with the full history, or run `git fetch --unshallow`",
+                "the full git history",
             )
         with tempfile.NamedTemporaryFile(suffix=".tar") as archive:
             run("git", "-C", PROJECT, "archive", "--output", archive.name, self.commit)

@@ -37,6 +37,8 @@ class Programs:
 def find_programs(extras: Path) -> Programs:
     """Use the server on PATH, or else pg_config's. If both are too old, root gets that of the image, or Debian's."""
     if folder := _installed():
+        if not shutil.which("cc"):
+            raise MissingPrerequisiteError("these tests compile matriarch-wal", "a C compiler")
         run("cc", "-o", extras / "matriarch-wal", PROJECT / "images/postgres/matriarch_wal.c")
         if os.geteuid() != 0:
             return Programs(folder, extras)

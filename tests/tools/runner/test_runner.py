@@ -319,7 +319,8 @@ def test_without_root_only_tests_that_need_it_are_left_out_and_listed(runner: Ru
     assert [sum(word in line for line in left_out) for word in ("root", "no compiler")] == [1, 1]
 
 
-def test_end_to_end_tests_are_counted_but_not_started_without_privileges(runner):
+def test_end_to_end_tests_are_counted_but_not_started_without_privileges(runner, monkeypatch):
+    monkeypatch.setattr(privileges, "obstacle", lambda: "this process cannot create namespaces")
     end_to_end = replace(pytest_stage(runner, NEEDS_ROOT), needs_root=True)
     summary = replace(runner, partial=True).run(end_to_end)
     assert (summary.passed, summary.failed, summary.skipped) == (0, [], 4)

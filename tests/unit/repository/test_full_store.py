@@ -27,7 +27,7 @@ def volume(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Path]:
     image.touch()
     os.truncate(image, 300 << 20)
     if not (succeeds(f"mkfs.{request.param}", "-q", image) and succeeds("mount", "-o", "loop", image, mount_point)):
-        pytest.skip("a volume of its own needs root, a loop device and mkfs")
+        pytest.skip("needs privileged root on Linux, and mkfs")
     try:
         yield mount_point
     finally:

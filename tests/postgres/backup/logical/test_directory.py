@@ -47,7 +47,7 @@ from tests.postgres.backup.commands import decrypt
 from tests.postgres.backup.timing import at_first_rows
 
 pytestmark = [
-    pytest.mark.skipif(NATIVE is None, reason="needs the compiled extension"),
+    pytest.mark.skipif(NATIVE is None, reason="needs a C compiler"),
     pytest.mark.usefixtures("all_tables_large", "small_ranges"),
 ]
 

@@ -22,7 +22,7 @@ from tests.postgres.backup.bed import ODD, Postgres, do_restore, in_loop, keys_i
 from tests.postgres.backup.timing import at_first_rows
 
 pytestmark = [
-    pytest.mark.skipif(NATIVE is None, reason="needs the compiled extension"),
+    pytest.mark.skipif(NATIVE is None, reason="needs a C compiler"),
     pytest.mark.usefixtures("all_tables_large"),
 ]
 

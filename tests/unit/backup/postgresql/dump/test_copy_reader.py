@@ -19,7 +19,7 @@ from matriarch.backup.postgresql.logical.row_checksum import RowChecksum, plain
 from matriarch.common.errors import Unavailable
 from matriarch.sql.server import Session
 
-pytestmark = pytest.mark.skipif(NATIVE is None, reason="there was no compiler")
+pytestmark = pytest.mark.skipif(NATIVE is None, reason="needs a C compiler")
 
 TAG = b"COPY 3\0"
 READY = b"T"

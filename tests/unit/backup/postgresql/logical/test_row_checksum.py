@@ -86,7 +86,7 @@ def test_lines_longer_than_buffer_are_checksummed(size: int) -> None:
     assert checksum_of(joined(lines)).digest() == plain(lines)
 
 
-@pytest.mark.skipif(shutil.which("cc") is None, reason="no compiler")
+@pytest.mark.skipif(shutil.which("cc") is None, reason="needs a C compiler")
 def test_native_code_is_built_if_compiler_is_available(tmp_path: Path) -> None:
     assert NATIVE is not None
     assert load(tmp_path) is None
