@@ -1,4 +1,4 @@
-# Everything a person does with this project from a clone. `make` alone says what there is.
+# Development tasks for a checkout of this project. Run `make` to list them.
 SHELL := /bin/sh
 .DEFAULT_GOAL := help
 PYTHON_ENV := .venv/bin/python
@@ -25,13 +25,13 @@ export PATH := $(PATH):/usr/sbin:/sbin
 
 .PHONY: help venv setup lock images release cluster cluster-down install generate docs check unit model test test-area test-long test-faults fuzz kills demo failover creation clean
 
-help: ## show this
+help: ## show this help
 	@echo "make TARGET"
 	@grep -hE '^[a-z0-9-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/^([a-z0-9-]+):.*## (.*)/  \1|\2/' | \
 		awk -F'|' '{printf "%-14s %s\n", $$1, $$2}'
 	@echo
-	@echo "NAME=dev names the cluster. CLUSTER=existing uses the one of KUBECONFIG, CLUSTER=kind or CLUSTER=kubebox"
-	@echo "chooses; without it: kind if Docker runs and kind is installed, otherwise kubebox (Linux, root). See dev/README.md."
+	@echo "NAME=dev names the cluster. CLUSTER=existing uses the one in KUBECONFIG. CLUSTER=kind or CLUSTER=kubebox"
+	@echo "sets the type. Default: kind if Docker runs and kind is installed, otherwise kubebox (Linux, root). See dev/README.md."
 	@echo "make install POSTGRES_18=1 also builds and loads the PostgreSQL 18 image."
 	@echo 'make images, install and release take PACKAGE_SOURCE=pgdg, REFRESH=1, PACKAGES="a b" and PLATFORM=linux/amd64.'
 	@echo "docs/cluster/install.md explains these and the other options of make release."
@@ -73,10 +73,10 @@ release: ## push the images and the chart to REGISTRY=host/path, and write insta
 		$(if $(filter 0,$(POSTGRES_18)),--without-18) $(if $(filter-out 0,$(PLAIN_HTTP)),--plain-http) \
 		$(if $(filter-out 0,$(STRICT)),--strict) $(if $(filter-out 0,$(PUSHED)),--pushed)
 
-cluster: setup ## a local Kubernetes of three nodes (or the one that is up)
+cluster: setup ## start a local three-node Kubernetes cluster, or reuse the running one
 	@path=$$($(PYTHON_ENV) -m dev.cluster up --name $(NAME)) && echo "export KUBECONFIG=$$path"
 
-install: setup ## the operator of these sources, by its chart, on that cluster: images built, brought there, helm install
+install: setup ## build the images, load them into that cluster, and install the operator with Helm
 	@$(PYTHON_ENV) -m dev.install --name $(NAME) $(if $(filter-out 0,$(POSTGRES_18)),--postgres-18)
 
 cluster-down: venv ## remove the cluster NAME with its data; without NAME, those of make install and make demo
@@ -86,7 +86,7 @@ ifeq ($(CLUSTER),existing)
 	@$(PYTHON_ENV) -m dev.clusters.uninstall
 endif
 
-generate: venv ## write what is generated: CRDs, references
+generate: venv ## regenerate the CRDs and the reference documentation
 	@$(PYTHON_ENV) -m dev.generate.files
 	@$(PYTHON_ENV) -m dev.generate.openapi
 
@@ -98,7 +98,7 @@ docs: ## build the manual as a site with search, in build/site
 check: venv ## linters, types, import rules, generated files, links, test areas, unit tests, chart; no cluster, no root
 	@$(PYTHON_ENV) -m dev.testing check
 
-unit: venv ## unit tests alone
+unit: venv ## run only the unit tests
 	@$(PYTHON_ENV) -m pytest -q tests/unit
 
 model: ## check the protocol's formal model and its mutants (Spin): ARGS="--quick", ARGS="--trail NAME"
@@ -121,21 +121,21 @@ demo: ## the whole product in one run: install, load, failover, backup, restore;
 	@dev/setup.sh demo
 	@$(PYTHON_ENV) -m dev.demo
 
-failover: ## how long writes stop, and whether one is lost: ARGS="--fault pid1-kill --runs 10", ARGS=--help
+failover: ## measure write downtime and check for lost writes: ARGS="--fault pid1-kill --runs 10", ARGS=--help
 	@python3 bench/failover.py $(ARGS)
 
-test-faults: setup ## histories under faults: ARGS="--seed 7 --hours 4", ARGS="--mutant no-cut", ARGS=--help
+test-faults: setup ## check histories under injected faults: ARGS="--seed 7 --hours 4", ARGS="--mutant no-cut", ARGS=--help
 	@$(PYTHON_ENV) -m bench.history $(ARGS)
 
 fuzz: venv ## fuzz everything that reads a store, by coverage: ARGS="--minutes 60", ARGS=--report, ARGS=--help
 	@$(PYTHON_ENV) -m tests.fuzz.run $(ARGS)
 
-kills: setup ## SIGKILL backups and the archiver at random moments: ARGS="--kills 200 --folder DIR" goes on where it was
+kills: setup ## SIGKILL backups and the archiver at random times: ARGS="--kills 200 --folder DIR" resumes the run in DIR
 	@$(PYTHON_ENV) -m tests.postgres.backup.killing $(ARGS)
 
-creation: setup ## how long a new cluster takes, on the Kubernetes of the demo or of make failover: ARGS="--runs 5"
+creation: setup ## measure cluster creation time, on the Kubernetes of make demo or make failover: ARGS="--runs 5"
 	@$(PYTHON_ENV) -m bench.cluster.creation $(ARGS)
 
-clean: ## remove what was built in this folder; clusters and the cache stay
+clean: ## remove build output from this folder; keep clusters and the cache
 	@rm -rf build dist .pytest_cache .mypy_cache .ruff_cache .import_linter_cache .hypothesis
 	@find operator dev tests bench model -name __pycache__ -type d -prune -exec rm -r {} +

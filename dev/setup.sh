@@ -1,6 +1,6 @@
 #!/bin/sh
-# Installs what the project needs and nothing else has installed yet. Every step can be repeated, and does nothing when
-# there is nothing to do.
+# Installs the project's missing dependencies. Every step is idempotent, and skips whatever is already installed,
+# even if it was installed in another way.
 #
 #   dev/setup.sh venv        Python dependencies from the lock into .venv
 #   dev/setup.sh docs        MkDocs from its lock into build/docs-venv
@@ -10,8 +10,8 @@
 #   dev/setup.sh builder     after venv: `packages`, if root builds the images without Docker
 #   dev/setup.sh tests       `venv`, and `packages` if this process may run containers (dev/machine/privileges.py)
 #   dev/setup.sh demo        the same, but only `venv` if the cluster may be of another type than kubebox
-#   dev/setup.sh packages    Debian packages (as root, where apt is); elsewhere it says what is missing
-#   dev/setup.sh peers       Debian packages that bench/backup.py measures beside ours (as root, Debian 12)
+#   dev/setup.sh packages    Debian packages (as root, with apt); otherwise lists the missing ones
+#   dev/setup.sh peers       Debian packages that bench/backup.py compares Matriarch with (as root, Debian 12)
 #   dev/setup.sh pgloader    Debian packages that bench/sqlite.py needs: PostgreSQL 15 and pgloader (as root, Debian 12)
 #   dev/setup.sh chromium    Debian's Chromium and a font, for the dashboard's tests (as root)
 #   dev/setup.sh npm         Debian's npm, which installs axe-core for those tests (as root)
@@ -21,12 +21,12 @@ set -eu
 cd "$(dirname "$0")/.."
 export PYTHONPATH=operator:.
 
-# package:what it is wanted for. A program that came another way (Docker's own containerd, say) is left as it is.
+# Entries are package:program or package:file. One that exists already, such as Docker's containerd, is not replaced.
 DEBIAN_PACKAGES="buildah:buildah ca-certificates:/etc/ssl/certs/ca-certificates.crt conntrack:conntrack containerd:ctr
 containernetworking-plugins:/usr/lib/cni/bridge debootstrap:debootstrap gcc:cc iproute2:tc iptables:iptables kmod:modprobe libc6-dev:/usr/include/stdio.h
 mmdebstrap:mmdebstrap mount:losetup nftables:nft procps:sysctl runc:runc spin:spin util-linux:nsenter xfsprogs:mkfs.xfs"
 
-# Go's own installer puts it there, which is on the path of login shells alone.
+# Go's installer uses this folder, which only login shells have on their PATH.
 [ ! -x /usr/local/go/bin/go ] || PATH="/usr/local/go/bin:$PATH"
 
 say() { echo "setup: $*" >&2; }
@@ -40,7 +40,7 @@ apt_install() {
     fi
     say "installing $*"
     log=$(mktemp)
-    # Services that packages would start (containerd) are none of ours: ours run with their own settings.
+    # Do not start the packages' services, such as containerd. Clusters run their own, with their own configuration.
     if ! { apt-get update -q && DEBIAN_FRONTEND=noninteractive RUNLEVEL=1 \
         apt-get install -yq --no-install-recommends "$@"; } >"$log" 2>&1 </dev/null; then
         tail -n 20 "$log" >&2
@@ -58,7 +58,7 @@ packages() {
         [ -e "$wanted" ] || command -v "$wanted" >/dev/null || [ -e "/opt/cni/bin/${wanted##*/}" ] ||
             missing="$missing ${entry%%:*}"
     done
-    # Any Go will do, for it fetches the version that is needed; Debian's is only asked for where there is none.
+    # Any Go works, because it downloads the required version. Install Debian's only if there is none.
     command -v go >/dev/null || missing="$missing golang-go"
     # shellcheck disable=SC2086 # a list of words
     [ -z "$missing" ] || apt_install $missing
@@ -81,7 +81,7 @@ need_venv_module() {
     "$chosen" -c 'import ensurepip, venv' 2>/dev/null || apt_install python3-venv
 }
 
-# The inner loops of backups (native.py says more), where there is a compiler: it works without.
+# Compiles the optional C inner loops of backups if a compiler is available. See native.py.
 native() {
     source=operator/matriarch/backup/postgresql/logical/native.c
     digest=$(.venv/bin/python -c '
@@ -105,7 +105,7 @@ venv() {
     need_venv_module
     say "installing the locked Python dependencies into .venv"
     [ -x .venv/bin/python ] && .venv/bin/python -c '' 2>/dev/null || "$chosen" -m venv --clear .venv
-    # uv takes seconds where pip takes a minute or two; pip knows mirrors that a person has set up for it.
+    # uv takes seconds where pip takes a minute or two. pip is the fallback, because it uses the user's configured mirrors.
     pip="--quiet --require-hashes --no-deps -r"
     # shellcheck disable=SC2086 # a list of words
     { .venv/bin/python -m pip install --disable-pip-version-check $pip requirements/uv.txt &&
@@ -171,7 +171,7 @@ builder() {
     [ "$engine" = docker ] || ! can_install || packages
 }
 
-# The packages are of no use to a process that may not run containers. Others get both installations side by side.
+# Installs the packages, in parallel with the venv, only if this process may run containers. They are useless otherwise.
 tests() {
     chosen=$(python)
     if ! "$chosen" -m dev.privileges 2>/dev/null; then

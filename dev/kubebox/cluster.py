@@ -1,4 +1,4 @@
-"""Brings a local cluster up and takes it down; both can be repeated, and interrupted anywhere."""
+"""Start and remove a local cluster. Both operations are idempotent and can be interrupted at any point."""
 
 from __future__ import annotations
 
@@ -49,24 +49,24 @@ TOOLS = (
     "sysctl",
 )
 PROVISIONER = "provisioner"
-LAYOUT = 1  # raise it when a cluster that is up no longer fits to the code here
+LAYOUT = 1  # increase this when the code becomes incompatible with running clusters
 _INOTIFY = {"max_user_instances": 8192, "max_user_watches": 524288}
 GATEWAY = "gateway-proxy"
 
 
 def need_machine() -> None:
-    """Refuse before anything changes where this cannot work."""
+    """Check the host's privileges and tools before anything is changed."""
     need_privileges("a local Kubernetes")
     need_tools(*TOOLS)
     node.cni_folder()
 
 
 def _raise_limits() -> None:
-    """Every program of a node watches files; a machine's usual limit is reached by the second cluster."""
-    for name, wanted in _INOTIFY.items():
+    """Raise the inotify limits. Every node component watches files, so a second cluster would reach the defaults."""
+    for name, minimum in _INOTIFY.items():
         path = Path("/proc/sys/fs/inotify") / name
-        if int(path.read_text()) < wanted:
-            path.write_text(str(wanted))
+        if int(path.read_text()) < minimum:
+            path.write_text(str(minimum))
 
 
 def _lock(name: str) -> contextlib.AbstractContextManager[None]:
@@ -74,12 +74,12 @@ def _lock(name: str) -> contextlib.AbstractContextManager[None]:
 
 
 def identity() -> str:
-    """Tells clusters apart that must be replaced from those that can be used, also by another clone."""
+    """Return a digest of the layout and binaries. Any checkout with the same digest can reuse a running cluster."""
     return programs.digest(str(LAYOUT), *(programs.PROGRAMS[p].key() for p in ("kubebox", "coredns", "pause")))
 
 
 def healthy(cluster: Cluster) -> bool:
-    """Whether everything that was started still runs and every node is Ready."""
+    """Return whether all recorded processes are running and every node is Ready."""
     processes = Processes(cluster.folder)
     expected = processes.names()
     if not expected or any(processes.pid(n) is None for n in expected) or not controlplane.reachable(cluster):
@@ -95,28 +95,28 @@ def healthy(cluster: Cluster) -> bool:
 
 @contextlib.contextmanager
 def whole(name: str) -> Iterator[Cluster | None]:
-    """The cluster of this name, held so that nobody replaces it meanwhile; None where none has come up."""
+    """Yield the named cluster, locked against replacement, or None if it is absent or did not finish starting."""
     if name not in names.registered():
         yield None
         return
     with _lock(name):
-        known = names.registered().get(name)
-        yield known if known and _stamp(known) else None
+        existing = names.registered().get(name)
+        yield existing if existing and _saved_identity(existing) else None
 
 
 def up(name: str, *, nodes: int = 3, replace: bool = False) -> Cluster:
-    """A cluster of this name that works: the one that is up when it is as wanted, else a new one in its place."""
+    """Return the named cluster if it is healthy and matches the request. Otherwise create or replace it."""
     need_machine()
     names.checked(name)
     _raise_limits()
     with _lock(name):
-        known = names.registered().get(name)
-        if known:
-            if not replace and known.size == nodes and _stamp(known) == identity() and healthy(known):
+        existing = names.registered().get(name)
+        if existing:
+            if not replace and existing.size == nodes and _saved_identity(existing) == identity() and healthy(existing):
                 say(f"cluster {name} is up")
-                return known
+                return existing
             say(f"cluster {name} is replaced")
-            _down(known)
+            _down(existing)
         cluster = names.allocate(name, nodes)
         try:
             _up(cluster)
@@ -127,7 +127,7 @@ def up(name: str, *, nodes: int = 3, replace: bool = False) -> Cluster:
     return cluster
 
 
-def _stamp(cluster: Cluster) -> str:
+def _saved_identity(cluster: Cluster) -> str:
     with contextlib.suppress(OSError):
         return (cluster.folder / "identity").read_text()
     return ""
@@ -147,14 +147,14 @@ def _up(cluster: Cluster) -> None:
     pause = nodeimages.unpack(nodeimages.pause_archive(programs.ensure("pause")))
     processes = Processes(cluster.folder)
     cluster.folder.mkdir(parents=True, exist_ok=True)
-    cluster.folder.chmod(0o711)  # pods' users pass through to their volumes; keys below are closed
+    cluster.folder.chmod(0o711)  # Pod users must reach their volumes; the keys inside stay private
     shutil.copy("/etc/resolv.conf", cluster.folder / "resolv.conf")
     network.make(cluster)
-    authority = controlplane.certificates(cluster)
-    for one in cluster.nodes:
-        node.prepare(one, authority)
+    ca = controlplane.certificates(cluster)
+    for cluster_node in cluster.nodes:
+        node.prepare(cluster_node, ca)
     with ThreadPoolExecutor() as pool:
-        # Nodes wait for the API server by themselves: everything starts at once.
+        # Nodes wait for the API server on their own, so everything can start in parallel.
         waiting = [pool.submit(_start_node, cluster, n, processes, binary, pause) for n in range(len(cluster.nodes))]
         controlplane.start(cluster, processes, binary)
         api = Api(cluster)
@@ -178,7 +178,7 @@ def _up(cluster: Cluster) -> None:
 
 
 def provisioner_command(cluster: Cluster) -> list[object]:
-    """The provisioner runs from its clone, whose folder must be on Python's path."""
+    """Return the command that runs the provisioner from this checkout, which must be on PYTHONPATH."""
     path = os.pathsep.join([str(PROJECT)])
     return [
         "env",
@@ -194,17 +194,17 @@ def provisioner_command(cluster: Cluster) -> list[object]:
 def _start_node(
     cluster: Cluster, number: int, processes: Processes, binary: Path, pause: list[nodeimages.Packed]
 ) -> None:
-    one = cluster.nodes[number]
-    network.plug(one)
-    one.run.mkdir(parents=True, exist_ok=True)
-    seed.plant(one.folder / "containerd")
-    node.start_containerd(one, processes)
-    nodeimages.load_into(one.containerd, pause)
-    node.start(one, processes, binary)
+    cluster_node = cluster.nodes[number]
+    network.plug(cluster_node)
+    cluster_node.run.mkdir(parents=True, exist_ok=True)
+    seed.plant(cluster_node.folder / "containerd")
+    node.start_containerd(cluster_node, processes)
+    nodeimages.load_into(cluster_node.containerd, pause)
+    node.start(cluster_node, processes, binary)
 
 
 def _retry(step: Callable[[], object], timeout: float = 30.0) -> None:
-    """A fresh API server refuses some calls until its own set-up is done."""
+    """Retry a step, because a new API server rejects some calls until it has finished initializing."""
     deadline = time.monotonic() + timeout
     while True:
         try:
@@ -226,23 +226,23 @@ def _ready_nodes(api: Api) -> set[str]:
 
 
 def _wait_nodes(cluster: Cluster, api: Api, processes: Processes, timeout: float = 120.0) -> None:
-    """Until every node is Ready.
+    """Wait until every node is Ready.
 
-    Kubelets of one machine share the path of the socket for device plugins, which is fixed in them: of two that take it
-    at the same moment one ends. As an init system would, this starts it again, a few times in all.
+    All kubelets on a host share the hard-coded path of the device plugin socket. If two bind it at the same time, one
+    exits. It is restarted here, as an init system would do, with a limit on the total number of restarts.
     """
     deadline = time.monotonic() + timeout
-    wanted = {n.name for n in cluster.nodes}
-    again = 2 * len(wanted)
-    while wanted - _ready_nodes(api):
+    expected = {n.name for n in cluster.nodes}
+    restarts_left = 2 * len(expected)
+    while expected - _ready_nodes(api):
         for name in processes.names():
-            if processes.pid(name) is None and name.endswith("-kubelet") and again:
-                again -= 1
+            if processes.pid(name) is None and name.endswith("-kubelet") and restarts_left:
+                restarts_left -= 1
                 processes.restart(name)
             elif processes.pid(name) is None:
-                raise DevError(f"{name} has ended; its log ends so:\n{processes.tail(name)}")
+                raise DevError(f"{name} has exited; last lines of its log:\n{processes.tail(name)}")
         if time.monotonic() > deadline:
-            missing = sorted(wanted - _ready_nodes(api))
+            missing = sorted(expected - _ready_nodes(api))
             raise DevError(
                 f"{', '.join(missing)} did not become Ready within {timeout:.0f} s; see {cluster.folder}/logs"
             )
@@ -250,12 +250,12 @@ def _wait_nodes(cluster: Cluster, api: Api, processes: Processes, timeout: float
 
 
 def _wait_default_account(api: Api, timeout: float = 30.0) -> None:
-    """Pods of the namespace `default` are refused until its ServiceAccount is made."""
+    """Wait for the ServiceAccount of the namespace `default`. Pods there are rejected until it exists."""
     _retry(lambda: api.call("GET", "/api/v1/namespaces/default/serviceaccounts/default"), timeout)
 
 
 def down(name: str) -> bool:
-    """Take a cluster and all that belongs to it away; False when there was none."""
+    """Remove a cluster and all its resources. Return False if it did not exist."""
     need_privileges("taking a local Kubernetes down")
     names.checked(name)
     with _lock(name):
@@ -267,23 +267,23 @@ def down(name: str) -> bool:
 
 
 def _down(cluster: Cluster) -> None:
-    (cluster.folder / "identity").unlink(missing_ok=True)  # if this is interrupted, nobody shall take it for whole
-    # Beside the cluster's own programs: servers that live in a folder of their own in it, such as S3.
+    (cluster.folder / "identity").unlink(missing_ok=True)  # first, so that a partly removed cluster is never reused
+    # Include the servers that have their own subfolder in the cluster's folder, such as S3.
     owners = [Processes(p.parent) for pattern in ("processes", "*/processes") for p in cluster.folder.glob(pattern)]
     recorded = [pid for o in owners for pid in map(o.pid, o.names()) if pid is not None]
     kill(recorded, signal.SIGKILL)
     gone(recorded, 10)
     slowness.reset(cluster)  # a write limit would stay on the loop device
-    for one in cluster.nodes:
-        node.kill_all(one)
-    left = in_namespace_or_cgroup(Path("/run/netns") / cluster.gateway_netns, cluster.cgroup)
-    kill(left, signal.SIGKILL)
-    gone(left, 10)
-    for one in cluster.nodes:
-        node.forget(one)
+    for cluster_node in cluster.nodes:
+        node.kill_all(cluster_node)
+    remaining = in_namespace_or_cgroup(Path("/run/netns") / cluster.gateway_netns, cluster.cgroup)
+    kill(remaining, signal.SIGKILL)
+    gone(remaining, 10)
+    for cluster_node in cluster.nodes:
+        node.forget(cluster_node)
     unmount_below(cluster.run)
-    for one in cluster.nodes:
-        unmount_below(one.folder)
+    for cluster_node in cluster.nodes:
+        unmount_below(cluster_node.folder)
     for volume in volumes.all_below(cluster.folder / "volumes"):
         volume.remove()
     unmount_below(cluster.folder)
@@ -296,7 +296,7 @@ def _down(cluster: Cluster) -> None:
 
 
 def _remove_log_links(cluster: Cluster) -> None:
-    """The kubelet links every container's log into one folder of the machine, whatever its settings say."""
+    """Remove the container log links that the kubelet creates on the host regardless of its configuration."""
     for link in Path("/var/log/containers").glob("*.log"):
         if link.is_symlink() and link.readlink().is_relative_to(cluster.folder):
             link.unlink()

@@ -1,13 +1,13 @@
-"""The wires of a local cluster: a bridge, a cable to every node, the gateway, and the faults of cables.
+"""The network of a local cluster: a bridge, a veth pair for each node, the gateway, and injected network faults.
 
-All nodes hang on one bridge of the machine. Pods are routed, not tunnelled: every node knows which node has which pods.
+All nodes attach to one bridge on the host. Pod traffic is routed, not tunnelled: each node has routes to the others.
 
-The gateway is a network namespace with nothing but a kube-proxy in it. The machine routes the range of Services
-there, so Services can be reached from the machine whichever node is lost. It is a namespace of its own because two
-kube-proxies in one namespace would take each other's rules away, and several clusters share the machine.
+The gateway is a network namespace that runs only a kube-proxy. The host routes the Service range to it, so Services
+stay reachable from the host when any node fails. It needs its own namespace because several clusters share the host,
+and two kube-proxies in one namespace would delete each other's rules.
 
-Cables are cut with nftables on the bridge: frames vanish, nobody is told, as when a switch dies. Taking the link
-down instead would tell the node's kernel.
+Partitions use nftables on the bridge, which drops frames silently, as a failed switch does. Taking the link down
+instead would notify the node's kernel.
 """
 
 from __future__ import annotations
@@ -23,27 +23,27 @@ _BRIDGE_NETFILTER = Path("/proc/sys/net/bridge/bridge-nf-call-iptables")
 
 
 class Direction(StrEnum):
-    """Which way a cable is cut, as the node sees it."""
+    """The direction of the dropped traffic, from the node's point of view."""
 
     BOTH = "both"
-    IN = "in"  # nothing reaches the node; what it sends arrives
-    OUT = "out"  # nothing leaves the node; it still hears everybody
+    IN = "in"  # drop only incoming traffic
+    OUT = "out"  # drop only outgoing traffic
 
 
 def make(cluster: Cluster) -> None:
-    """Bridge, gateway, routes and address translation; nodes are plugged in one by one."""
+    """Create the bridge, gateway, routes and NAT rules. `plug` attaches each node later."""
     _refuse_taken_ranges(cluster)
     _load_bridge_netfilter()
     Path("/proc/sys/net/ipv4/ip_forward").write_text("1")
     run("ip", "link", "add", cluster.bridge, "type", "bridge", "forward_delay", "0")
     run("ip", "address", "add", f"{cluster.machine}/24", "dev", cluster.bridge)
     run("ip", "link", "set", cluster.bridge, "up")
-    _cable(cluster, cluster.gateway_netns, cluster.gateway_link, cluster.gateway)
+    _attach_namespace(cluster, cluster.gateway_netns, cluster.gateway_link, cluster.gateway)
     run("ip", "route", "replace", cluster.services, "via", cluster.gateway)
     for node in cluster.nodes:
         run("ip", "route", "replace", node.pods, "via", node.address)
         run("ip", "-n", cluster.gateway_netns, "route", "replace", node.pods, "via", node.address)
-    _rules(cluster)
+    _install_rules(cluster)
 
 
 def _load_bridge_netfilter() -> None:
@@ -56,25 +56,25 @@ def _load_bridge_netfilter() -> None:
 
 
 def _refuse_taken_ranges(cluster: Cluster) -> None:
-    for wanted in (f"{cluster.host(0)}/24", cluster.all_pods, cluster.services):
-        for route in json.loads(run("ip", "-json", "route", "show", "root", wanted)):
+    for subnet in (f"{cluster.host(0)}/24", cluster.all_pods, cluster.services):
+        for route in json.loads(run("ip", "-json", "route", "show", "root", subnet)):
             if route["dst"] != "default" and not str(route.get("dev", "")).startswith("mtr"):
                 raise DevError(
-                    f"the addresses {wanted} are already routed to {route.get('dev')} on this machine; "
+                    f"the addresses {subnet} are already routed to {route.get('dev')} on this machine; "
                     "set MATRIARCH_NETWORK to two numbers whose ranges are free, such as 10.120"
                 )
 
 
 def plug(node: Node) -> None:
-    """A network namespace for a node and its cable."""
+    """Create a node's network namespace and attach it to the bridge."""
     cluster = node.cluster
-    _cable(cluster, node.netns, node.link, node.address)
+    _attach_namespace(cluster, node.netns, node.link, node.address)
     for other in cluster.nodes:
         if other != node:
             run("ip", "-n", node.netns, "route", "replace", other.pods, "via", other.address)
 
 
-def _cable(cluster: Cluster, netns: str, link: str, address: str) -> None:
+def _attach_namespace(cluster: Cluster, netns: str, link: str, address: str) -> None:
     run("ip", "netns", "add", netns)
     run("ip", "link", "add", link, "type", "veth", "peer", "name", "eth0", "netns", netns)
     run("ip", "link", "set", link, "master", cluster.bridge, "up")
@@ -88,23 +88,23 @@ def _cable(cluster: Cluster, netns: str, link: str, address: str) -> None:
         "net.ipv4.conf.all.route_localnet": 1,
         "net.ipv4.conf.all.rp_filter": 0,
         "net.ipv4.conf.eth0.rp_filter": 0,
-        # The gateway sends packets back over the cable they came by: that must not teach the machine another way.
+        # The gateway forwards packets over the link they arrived on. ICMP redirects would make the host bypass it.
         "net.ipv4.conf.all.send_redirects": 0,
         "net.ipv4.conf.eth0.send_redirects": 0,
         "net.bridge.bridge-nf-call-iptables": 1,
     }
-    words = [f"{key}={value}" for key, value in settings.items()]
-    succeeds("nsenter", f"--net=/run/netns/{netns}", "sysctl", "-qew", *words)
+    assignments = [f"{key}={value}" for key, value in settings.items()]
+    succeeds("nsenter", f"--net=/run/netns/{netns}", "sysctl", "-qew", *assignments)
 
 
 def unplug(node: Node) -> None:
-    """Take a node's cable and namespace away; its processes must be gone."""
+    """Delete a node's link and namespace. Its processes must have exited."""
     succeeds("ip", "link", "delete", node.link)
     succeeds("ip", "netns", "delete", node.netns)
 
 
-def _rules(cluster: Cluster) -> None:
-    """One table for the way out to the world, one on the bridge for cut cables; both are the cluster's own."""
+def _install_rules(cluster: Cluster) -> None:
+    """Create the cluster's two nftables tables: one for outbound NAT, and one on the bridge for partitions."""
     run(
         "nft",
         "-f",
@@ -124,7 +124,7 @@ def _rules(cluster: Cluster) -> None:
         }}
         """,
     )
-    # Where the firewall forbids forwarding (Docker does), the cluster's packets must pass. Rules are marked by name.
+    # Accept the cluster's packets if the firewall blocks forwarding, as Docker's does. A comment identifies the rules.
     if "-P FORWARD DROP" in run("iptables", "-S", "FORWARD"):
         for side in ("-i", "-o"):
             run(
@@ -143,16 +143,16 @@ def _rules(cluster: Cluster) -> None:
 
 
 def cut(node: Node, direction: Direction = Direction.BOTH) -> None:
-    """Silently drop what a node sends, what is sent to it, or both. What was cut before and is not named is healed."""
-    ways = {
+    """Silently drop a node's incoming traffic, outgoing traffic, or both. This replaces any earlier cut of the node."""
+    drop_by_set = {
         "from_cut": direction in {Direction.BOTH, Direction.OUT},
         "to_cut": direction in {Direction.BOTH, Direction.IN},
     }
     lines = []
-    for name, wanted in ways.items():
-        # Added first, so that deleting what is not there is no error; one transaction, so nobody sees between.
+    for name, drop in drop_by_set.items():
+        # Add first, because deleting a missing element fails. The single transaction hides the intermediate state.
         lines.append(f"add element bridge {node.cluster.table} {name} {{ {node.link} }}")
-        if not wanted:
+        if not drop:
             lines.append(f"delete element bridge {node.cluster.table} {name} {{ {node.link} }}")
     run("nft", "-f", "-", stdin="\n".join(lines) + "\n")
 
@@ -161,26 +161,26 @@ REFUSAL = "matriarch_refusal"
 
 
 def refuse(node: Node) -> None:
-    """Answer all that goes to or from the node's pods with a reset or a refusal, as a firewall does that rejects.
+    """Reject all traffic to or from the node's Pods with a TCP reset or an ICMP error, as a firewall might.
 
-    The node itself keeps talking to the API server: it stays Ready, and only its pods are alone.
+    The node itself still reaches the API server and stays Ready. Only its Pods are isolated.
     """
     tcp = "meta l4proto tcp reject with tcp reset"
     rest = "reject"
     sides = "".join(f'{side} "eth0" {tcp}\n{side} "eth0" {rest}\n' for side in ("iifname", "oifname"))
     rules = f"table inet {REFUSAL} {{\nchain passing {{\ntype filter hook forward priority -10;\n{sides}}}\n}}\n"
-    run("nsenter", f"--net={node.netns_path}", "nft", "-f", "-", stdin=f"{_no_refusal()}\n{rules}")
+    run("nsenter", f"--net={node.netns_path}", "nft", "-f", "-", stdin=f"{_delete_refusal_script()}\n{rules}")
 
 
-def _no_refusal() -> str:
-    # Added first, so that deleting what is not there is no error.
+def _delete_refusal_script() -> str:
+    # Add first, because deleting a missing table fails.
     return f"add table inet {REFUSAL}\ndelete table inet {REFUSAL}"
 
 
 def heal(node: Node) -> None:
-    """Undo every cut of a node's cable, and every refusal."""
+    """Undo `cut` and `refuse` for a node."""
     if node.netns_path.exists():
-        run("nsenter", f"--net={node.netns_path}", "nft", "-f", "-", stdin=f"{_no_refusal()}\n")
+        run("nsenter", f"--net={node.netns_path}", "nft", "-f", "-", stdin=f"{_delete_refusal_script()}\n")
     table = node.cluster.table
     lines = []
     for name in ("from_cut", "to_cut"):
@@ -189,7 +189,7 @@ def heal(node: Node) -> None:
 
 
 def remove(cluster: Cluster) -> None:
-    """Take away all that `make` and `plug` made; what is not there doesn't matter."""
+    """Remove everything that `make` and `plug` created, ignoring what is already missing."""
     for node in cluster.nodes:
         unplug(node)
     succeeds("ip", "link", "delete", cluster.gateway_link)

@@ -1,7 +1,7 @@
 """One node of a local cluster: a network namespace with containerd, a kubelet and a kube-proxy.
 
-A node that is killed loses what a machine loses that is switched off: every process at once, and all that was under
-/run. Its disk (images, volumes, the kubelet's folder) stays, and a later start finds it.
+Killing a node simulates a power loss: all its processes die at once, and its files under /run are lost. Its disk
+(images, volumes, the kubelet's folder) is kept for the next start.
 """
 
 from __future__ import annotations
@@ -22,7 +22,8 @@ PAUSE = "localhost/matriarch/pause:1"
 # starves their heartbeats, and databases fail over.
 _CPU_WEIGHT = 8
 
-# Lowering a process's score needs CAP_SYS_RESOURCE, which even root may lack: no pod would start there.
+# Lowering a process's OOM score needs CAP_SYS_RESOURCE, which even root may lack. No Pod would start on such a host
+# without restrict_oom_score_adj.
 _CONTAINERD = """\
 version = 2
 root = "{root}/containerd"
@@ -52,7 +53,7 @@ disabled_plugins = ["io.containerd.internal.v1.opt", "io.containerd.snapshotter.
 
 
 def cni_folder() -> Path:
-    """Where the machine's CNI plugins are."""
+    """Return the folder of the host's CNI plugins."""
     for folder in (Path("/usr/lib/cni"), Path("/opt/cni/bin")):
         if (folder / "bridge").exists():
             return folder
@@ -60,7 +61,7 @@ def cni_folder() -> Path:
 
 
 def prepare(node: Node, authority: pki.Authority) -> None:
-    """Write a node's settings and certificate; starts nothing."""
+    """Write a node's configuration and certificate without starting it."""
     root = node.folder
     cluster = node.cluster
     (root / "cni").mkdir(parents=True, exist_ok=True)
@@ -112,7 +113,7 @@ def _kubelet(node: Node) -> dict[str, object]:
         "podLogsDir": str(root / "podlogs"),
         "resolvConf": str(node.cluster.folder / "resolv.conf"),
         "serializeImagePulls": False,
-        # The machine's disk is shared by all nodes and the person who works on it: evict only when it is really full.
+        # All nodes share the host's disk with the developer, so evict only when it is almost full.
         "evictionHard": {"memory.available": "100Mi", "nodefs.available": "1%", "imagefs.available": "1%"},
         "imageGCHighThresholdPercent": 100,
         "volumePluginDir": str(root / "volumeplugins"),
@@ -120,7 +121,7 @@ def _kubelet(node: Node) -> dict[str, object]:
 
 
 def proxy_settings(cluster: Cluster, name: str) -> dict[str, object]:
-    """kube-proxy's settings; `name` must be a node's, or it waits for such a node for ever."""
+    """Return kube-proxy's configuration. `name` must be an existing node, or kube-proxy waits for it forever."""
     return {
         "apiVersion": "kubeproxy.config.k8s.io/v1alpha1",
         "kind": "KubeProxyConfiguration",
@@ -128,12 +129,12 @@ def proxy_settings(cluster: Cluster, name: str) -> dict[str, object]:
         "clusterCIDR": cluster.all_pods,
         "clientConnection": {"kubeconfig": str(cluster.folder / "proxy.kubeconfig")},
         "hostnameOverride": name,
-        "conntrack": {"maxPerCore": 0, "min": 0},  # the table's size belongs to the machine
+        "conntrack": {"maxPerCore": 0, "min": 0},  # leave the size of the host's table unchanged
     }
 
 
 def start(node: Node, processes: Processes, binary: Path) -> None:
-    """Plug the node in and start its programs; those that run are left alone."""
+    """Attach the node to the network, and start the components that are not already running."""
     if not node.netns_path.exists():
         network.plug(node)
     node.run.mkdir(parents=True, exist_ok=True)
@@ -155,30 +156,30 @@ def start(node: Node, processes: Processes, binary: Path) -> None:
 
 
 def start_containerd(node: Node, processes: Processes) -> None:
-    """Start containerd and wait until it answers: the kubelet gives up when it does not."""
+    """Start containerd and wait until it responds, because the kubelet exits if it is unavailable."""
     name = f"{node.name}-containerd"
     processes.start(name, ["containerd", "--config", node.folder / "containerd.toml"], netns=node.netns_path)
     processes.wait(name, lambda: succeeds("ctr", "-a", node.containerd, "version"), 60, "containerd's answer")
 
 
 def running(node: Node) -> list[int]:
-    """Every process of a node: its programs, its pods, and what they started."""
+    """Return the process IDs of a node's components, its Pods and their children."""
     return in_namespace_or_cgroup(node.netns_path, node.cgroup)
 
 
 def kill_all(node: Node) -> None:
-    """SIGKILL everything on the node, again until nothing new appears."""
+    """Send SIGKILL to every process on the node, and repeat until none is left."""
     for _ in range(20):
         found = [pid for pid in running(node) if started_at(pid) is not None]
         if not found:
             return
         kill(found, signal.SIGKILL)
         gone(found, 5)
-    raise DevError(f"processes of {node.netns} do not end: {found}")
+    raise DevError(f"processes of {node.netns} did not exit: {found}")
 
 
 def forget(node: Node) -> None:
-    """After all its processes are gone: take away what a switched-off machine does not keep."""
+    """Remove the state that would not survive a power loss. The node's processes must have exited."""
     unmount_below(node.run)
     unmount_below(node.folder / "kubelet" / "pods")
     network.unplug(node)

@@ -1,4 +1,4 @@
-"""A memory limit as a container has one: a cgroup of either version."""
+"""Limit memory as a container runtime does, with cgroup v1 or v2."""
 
 from __future__ import annotations
 
@@ -19,22 +19,22 @@ class MemoryGroup:
     v2: bool
 
     def popen(self, words: Sequence[str], env: Mapping[str, str], stderr: int | None = None) -> subprocess.Popen[bytes]:
-        """Start a program inside; all its children are counted with it."""
+        """Start a program in the cgroup. Its children count towards the limit too."""
         enter = f'echo $$ > {self.folder}/cgroup.procs && exec "$@"'
         return subprocess.Popen(
             ["sh", "-c", enter, "sh", *words], env=dict(env), stderr=stderr, stdout=subprocess.DEVNULL
         )
 
     def killed(self) -> int:
-        """How often the kernel ended something here because of the limit."""
+        """Return the number of OOM kills in the cgroup."""
         text = (self.folder / ("memory.events" if self.v2 else "memory.oom_control")).read_text()
         return sum(int(line.split()[1]) for line in text.splitlines() if line.startswith("oom_kill "))
 
     def anonymous(self) -> int:
-        """Bytes that can't be given back: without the page cache, which fills whatever limit there is."""
+        """Return the bytes of anonymous memory, without the page cache, which is reclaimable and fills any limit."""
         text = (self.folder / "memory.stat").read_text()
-        wanted = "anon " if self.v2 else "total_rss "
-        return sum(int(line.split()[1]) for line in text.splitlines() if line.startswith(wanted))
+        prefix = "anon " if self.v2 else "total_rss "
+        return sum(int(line.split()[1]) for line in text.splitlines() if line.startswith(prefix))
 
 
 @contextmanager

@@ -1,4 +1,4 @@
-"""A stream bigger than the memory: a Job with 256 MiB backs up, verifies and restores what does not fit into it."""
+"""A Job limited to 256 MiB can back up, verify and restore a database that is larger than its memory."""
 
 from __future__ import annotations
 
@@ -23,9 +23,9 @@ from tests.postgres.backup.gcsbed import gcs_spec
 from tests.postgres.backup.memgroup import MemoryGroup, memory_group
 
 LIMIT = 256 << 20
-TEXT = 600 << 20  # bytes of SQL; it hardly compresses, so that what is stored does not fit either
+TEXT = 600 << 20  # bytes of SQL; it compresses poorly, so the stored backup also exceeds the limit
 TABLES = 8
-ROWS = TEXT // TABLES // 204_800  # of each
+ROWS = TEXT // TABLES // 204_800  # per table
 
 
 @pytest.fixture(scope="module")
@@ -33,7 +33,7 @@ def big(source: Postgres) -> Iterator[str]:
     source.sql("CREATE DATABASE big")
     source.sql(
         *(f"CREATE TABLE t{n} (i int, w bytea)" for n in range(TABLES)),
-        # 100 KiB a row of random bytes, twice as long in SQL
+        # Each row has 100 KiB of random bytes, which take twice that space as SQL.
         *(
             f"""INSERT INTO t{n} SELECT i, (SELECT string_agg(uuid_send(gen_random_uuid()), ''::bytea)
                 FROM generate_series(1, 6400) WHERE i > 0) FROM generate_series(1, {ROWS}) i"""
@@ -47,12 +47,12 @@ def big(source: Postgres) -> Iterator[str]:
 
 @pytest.fixture
 def group() -> Iterator[MemoryGroup]:
-    with memory_group(LIMIT) as found:
-        yield found
+    with memory_group(LIMIT) as cgroup:
+        yield cgroup
 
 
 def run(group: MemoryGroup, folder: Path, **spec: Any) -> tuple[Result, int]:
-    """The Job's result, and the most memory it held, its children included."""
+    """Run a Job, and return its result and its peak memory, including child processes."""
     folder.mkdir(exist_ok=True)
     environment = job_environment(JobSpec(cluster=CLUSTER, keys=("k",), **spec), folder)
     process = group.popen([sys.executable, "-m", "matriarch.backup.job"], environment)
@@ -76,7 +76,7 @@ def store(request: pytest.FixtureRequest, tmp_path: Path) -> StoreSpec:
 
 
 @pytest.mark.parametrize("form", ["plain", "directory"])
-def test_a_job_with_256_mib(
+def test_job_fits_in_256_mib(
     big: str, source: Postgres, target: Postgres, store: StoreSpec, tmp_path: Path, group: MemoryGroup, form: Any
 ) -> None:
     server = ServerSpec(hosts=(str(source.folder),), tls=None)
@@ -98,19 +98,19 @@ def test_a_job_with_256_mib(
     assert peak < 150 << 20
     print(f"verify: peak {peak >> 20} MiB")
 
-    there = ServerSpec(hosts=(str(target.folder),), user="postgres", tls=None)
+    target_server = ServerSpec(hosts=(str(target.folder),), user="postgres", tls=None)
     task = RestoreTask(backup="latest", mode="new", restore_id="r", amcheck=False)
-    result, peak = run(group, tmp_path / "job", task="restore", store=store, server=there, restore=task)
+    result, peak = run(group, tmp_path / "job", task="restore", store=store, server=target_server, restore=task)
     assert result.restore is not None
     assert result.restore.rows == TABLES * ROWS
     assert peak < 200 << 20
     print(f"restore: peak {peak >> 20} MiB")
 
 
-def test_a_row_that_does_not_fit_is_compared_too(
+def test_very_wide_row_is_restored_and_compared_within_the_limit(
     source: Postgres, target: Postgres, tmp_path: Path, group: MemoryGroup
 ) -> None:
-    """100 MB of text in one line, of which no program has a copy or two."""
+    """The row is one line of 100 MB in the dump, so the limit leaves no space for extra copies of it."""
     source.sql("CREATE DATABASE wide")
     source.sql(
         "CREATE TABLE t (w bytea)",
@@ -124,15 +124,15 @@ def test_a_row_that_does_not_fit_is_compared_too(
         run(group, tmp_path / "b", task="backup", store=store, server=server, backup=BackupTask(databases=("wide",)))
     finally:
         source.sql("DROP DATABASE wide WITH (FORCE)")
-    into = ServerSpec(hosts=(str(target.folder),), tls=None, user="postgres", database="postgres")
+    target_server = ServerSpec(hosts=(str(target.folder),), tls=None, user="postgres", database="postgres")
     task = RestoreTask(backup="latest", mode="new", restore_id="wide")
-    result, _ = run(group, tmp_path / "r", task="restore", store=store, server=into, restore=task)
+    result, _ = run(group, tmp_path / "r", task="restore", store=store, server=target_server, restore=task)
     assert result.restore is not None
     assert result.restore.rows == 1
 
 
-def test_the_limit_is_one(group: MemoryGroup) -> None:
-    """The same box ends a program that holds it all."""
+def test_memory_limit_is_enforced(group: MemoryGroup) -> None:
+    """Control for the other tests: a program that allocates more than the limit is killed."""
     process = group.popen([sys.executable, "-c", "x = bytearray(400 << 20)"], os.environ, stderr=subprocess.DEVNULL)
     assert process.wait(60) != 0
     assert group.killed() == 1
@@ -155,14 +155,14 @@ print(Path("/proc/self/status").read_text().split("VmHWM:")[1].split()[0])
 """
 
 
-def test_what_a_physical_backup_and_its_restore_need_for_each_file(source: Postgres, tmp_path: Path) -> None:
-    """docs/backup/backups.md has the figures: `pytest -s` shows them."""
+def test_physical_backup_and_restore_use_bounded_memory_per_file(source: Postgres, tmp_path: Path) -> None:
+    """`pytest -s` prints the measurements that docs/backup/backups.md quotes."""
 
     def peaks(name: str) -> list[int]:
         folders = [(tmp_path / name, tmp_path / end) for end in ("none", f"{name}-restored")]
         return [
-            int(subprocess.check_output([sys.executable, "-c", PEAK, source.folder, *some], text=True)) << 10
-            for some in folders
+            int(subprocess.check_output([sys.executable, "-c", PEAK, source.folder, *paths], text=True)) << 10
+            for paths in folders
         ]
 
     few = peaks("few")
@@ -175,6 +175,6 @@ def test_what_a_physical_backup_and_its_restore_need_for_each_file(source: Postg
     finally:
         for file in files:
             file.unlink(missing_ok=True)
-    each = [(m - f) // FILES for m, f in zip(many, few, strict=True)]
-    print("bytes for each file: backup, restore", each)
-    assert max(each) < 1900
+    bytes_per_file = [(m - f) // FILES for m, f in zip(many, few, strict=True)]
+    print("bytes for each file: backup, restore", bytes_per_file)
+    assert max(bytes_per_file) < 1900
