@@ -23,7 +23,7 @@ export PYTHONPATH=operator:.
 
 # Entries are package:program or package:file. One that exists already, such as Docker's containerd, is not replaced.
 DEBIAN_PACKAGES="buildah:buildah ca-certificates:/etc/ssl/certs/ca-certificates.crt conntrack:conntrack containerd:ctr
-containernetworking-plugins:/usr/lib/cni/bridge debootstrap:debootstrap gcc:cc iproute2:tc iptables:iptables kmod:modprobe libc6-dev:/usr/include/stdio.h
+containernetworking-plugins:/usr/lib/cni/bridge debootstrap:debootstrap e2fsprogs:mkfs.ext4 gcc:cc iproute2:tc iptables:iptables kmod:modprobe libc6-dev:/usr/include/stdio.h
 mmdebstrap:mmdebstrap mount:losetup nftables:nft procps:sysctl runc:runc spin:spin util-linux:nsenter xfsprogs:mkfs.xfs"
 
 # Go's installer uses this folder, which only login shells have on their PATH.
@@ -44,7 +44,7 @@ apt_install() {
     if ! { apt-get update -q && DEBIAN_FRONTEND=noninteractive RUNLEVEL=1 \
         apt-get install -yq --no-install-recommends "$@"; } >"$log" 2>&1 </dev/null; then
         tail -n 20 "$log" >&2
-        say "apt-get could not install $*; all it said is in $log"
+        say "apt-get could not install $*; its full output is in $log"
         return 1
     fi
     rm -f "$log"

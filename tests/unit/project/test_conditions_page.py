@@ -37,7 +37,8 @@ def _reasons_in(node: ast.AST) -> Iterator[str]:
         if state in ("True", "False", "Unknown") and re.fullmatch(WORD, str(reason)) and reason != "False":
             yield str(reason)
     elif isinstance(node, ast.Assign) and ast.unparse(node.targets[0]).startswith(("reason", "(reason")):
-        yield from re.findall(f"'({WORD})'", ast.unparse(node.value))
+        without_keys = re.sub(r"\['\w+'\]", "", ast.unparse(node.value))
+        yield from re.findall(f"'({WORD})'", without_keys)
 
 
 # Reasons of Events. "Invalid" below is the API server's own.
