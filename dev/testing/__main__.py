@@ -24,6 +24,7 @@ import time
 from collections.abc import Iterator, Sequence
 from dataclasses import asdict, replace
 
+from dev.clusters import cluster
 from dev.clusters.install import helm_command
 from dev.host import DevError, on_end
 from dev.machine import privileges
@@ -113,6 +114,7 @@ def run_command(command: str, names: Sequence[str], pytest_args: Sequence[str]) 
         return run_check(replace(runner, partial=True), areas[CORE])
     must_be_complete = bool(os.environ.get("CLUSTER"))
     if must_be_complete:
+        cluster.selected()  # refuses a misspelled name
         privileges.need_privileges("with CLUSTER set, no test may be left out, so the run")
     elif reason := privileges.obstacle():
         print(f"Tests that need {privileges.PREREQUISITE} will be left out: {reason}.", flush=True)
