@@ -121,6 +121,9 @@ class RestoreOptions(StoreOptions):
     exclude_extension: Annotated[
         list[str] | None, typer.Option("--exclude-extension", help="Leave this extension out of a logical restore.")
     ] = None
+    locale_fallback: Annotated[
+        bool, typer.Option("--locale-fallback", help="If the target lacks a locale of the backup, use its default.")
+    ] = False
     trust_source: Annotated[bool, typer.Option("--trust-source", help="Accept dumps made by an old pg_dump.")] = False
     to_directory: Annotated[
         Path | None, typer.Option("--to-directory", help="Empty directory to restore a physical backup into.")

@@ -31,8 +31,8 @@ def rejected(why: str, *names: str) -> dict[str, str]:
     return {name: f"{_FLAGS.get(name, '--' + name.replace('_', '-'))} {why}" for name in names}
 
 
-_EXCLUSIONS = ("exclude_schema", "exclude_extension")
-_LOGICAL_ONLY = rejected("requires a logical backup of PostgreSQL, with --store and --to.", *_EXCLUSIONS)
+_LOAD_OPTIONS = ("exclude_schema", "exclude_extension", "locale_fallback")
+_LOGICAL_ONLY = rejected("requires a logical backup of PostgreSQL, with --store and --to.", *_LOAD_OPTIONS)
 _STORE = {
     "endpoint": "--endpoint requires a store URL. In Kubernetes, the cluster's spec.backup.stores sets the endpoint.",
     "key_file": "--key-file requires a store URL. In Kubernetes, the key comes from the cluster's Secret.",
@@ -79,7 +79,7 @@ RESTORE: Mapping[str, str] = {
 RESTORE_TABLES: Mapping[str, str] = rejected(
     "does not apply to --table, which adds copies to the running database and replaces nothing.",
     "new", "amcheck", "in_place", "skip_safety_backup", "accept_data_loss", "application", "drop_old", "to_directory",
-    "reuse", "restore_command", "accept_suspect", "jobs", *_EXCLUSIONS,
+    "reuse", "restore_command", "accept_suspect", "jobs", *_LOAD_OPTIONS,
 )  # fmt: skip
 """Options that `matriarch restore --table T` rejects."""
 

@@ -109,6 +109,7 @@ class RestoreTask:
     renamed: dict[str, str] | None = field(default=None, metadata=LEFT_OUT)  # name in the backup → name on the target
     jobs: int | None = field(default=None, metadata=LEFT_OUT)  # directory format only; None: the backup's own value
     left_out: LeftOut | None = field(default=None, metadata=LEFT_OUT)  # schemas and extensions
+    locale_fallback: bool = field(default=False, metadata=LEFT_OUT)  # the target's default replaces a missing locale
     keep_old: bool = False  # in-place: keep the replaced database as <name>_before_<id>
     manifest_sha256: str | None = None  # the manifest must match this checksum from the Backup's status
     allow_unencrypted: bool = False

@@ -139,6 +139,7 @@ async def restored_copy(
             restore_id=server.folder.name,
             manifest_sha256=opened.manifest.sha256,
             allow_unencrypted=allow_unencrypted,
+            locale_fallback=True,
             amcheck=False,
         )
         request = RestoreRequest(

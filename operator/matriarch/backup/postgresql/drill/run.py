@@ -222,6 +222,7 @@ async def _load(
         restore_id=place.folder.name,
         manifest_sha256=opened.manifest.sha256,
         allow_unencrypted=source.allow_unencrypted,
+        locale_fallback=True,
         amcheck=False,  # The drill runs it later, on all databases.
     )
     done = await restore.restore(

@@ -169,6 +169,7 @@ async def _loaded(
         manifest_sha256=task.manifest_sha256,
         allow_unencrypted=task.allow_unencrypted,
         trust_source=task.trust_source,
+        locale_fallback=True,
         amcheck=False,
     )
     tracker = source.tracker

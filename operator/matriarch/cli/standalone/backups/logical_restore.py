@@ -65,6 +65,7 @@ async def _plan(
         keep_old=not options.drop_old,
         allow_unencrypted=options.allow_unencrypted,
         trust_source=options.trust_source,
+        locale_fallback=options.locale_fallback,
         amcheck=options.amcheck,
         jobs=options.jobs,
         left_out=LeftOut(tuple(options.exclude_schema or ()), (), tuple(options.exclude_extension or ())) or None,
