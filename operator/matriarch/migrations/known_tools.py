@@ -1,53 +1,12 @@
-"""Recognise a project's migration tool, and the commands of the tools that Matriarch can test before a rehearsal."""
+"""Recognise the commands of the migration tools that Matriarch can test before a rehearsal."""
 
 from __future__ import annotations
 
-import os
-import shutil
 from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path, PurePath
-from typing import Literal
 
 PRISMA_MIGRATIONS = Path("prisma/migrations")
-_SQL_FOLDERS = ("migrations", "db/migrations", "drizzle", "src/main/resources/db/migration")
-
-
-@dataclass(frozen=True, slots=True)
-class ProjectTool:
-    name: str
-    tool: Literal["prisma", "sql", "command"]
-    migrations: Path | None = None  # relative to the project's folder
-    command: tuple[str, ...] = ()  # runs in the project's folder
-
-
-PRISMA_8 = ProjectTool("Prisma 8", "command", command=("npx", "--no", "prisma", "db", "migrate"))
-
-
-def detect_tool(root: Path) -> ProjectTool | None:
-    """Return how the project in this folder migrates, judging by the names of its files."""
-    if any(root.glob("migrations/*/*/ops.json")):  # After an upgrade, prisma/migrations may still exist.
-        return PRISMA_8
-    if (root / PRISMA_MIGRATIONS).is_dir() or (root / "prisma/schema.prisma").is_file():
-        return ProjectTool("Prisma", "prisma", PRISMA_MIGRATIONS)
-    if any((root / folder / "contract.prisma").is_file() for folder in ("prisma", "src/prisma")):
-        return PRISMA_8
-    if (root / "alembic.ini").is_file():
-        return ProjectTool("Alembic", "command", command=(_python_program(root, "alembic"), "upgrade", "head"))
-    if (root / "manage.py").is_file():
-        python = _python_program(root, "python" if shutil.which("python") else "python3")
-        return ProjectTool("Django", "command", command=(python, "manage.py", "migrate", "--noinput"))
-    for folder in _SQL_FOLDERS:
-        if any((root / folder).rglob("*.sql")):
-            is_prisma = (root / folder / "migration_lock.toml").is_file()
-            return ProjectTool("Prisma" if is_prisma else "SQL", "prisma" if is_prisma else "sql", Path(folder))
-    return None
-
-
-def _python_program(root: Path, name: str) -> str:
-    """Prefer the project's virtual environment, which need not be activated."""
-    paths = (f"{folder}/bin/{name}" for folder in (".venv", "venv"))
-    return next((path for path in paths if os.access(root / path, os.X_OK)), name)
 
 
 @dataclass(frozen=True, slots=True)

@@ -16,7 +16,7 @@ from urllib.parse import quote, urlencode
 from matriarch.cli.settings.project import Project
 from matriarch.cli.terminal import note, usage, warn
 from matriarch.common.prisma_project import find_project
-from matriarch.migrations.known_tools import ProjectTool
+from matriarch.migrations.project_tool import ProjectTool
 
 DJANGO_TIMEOUT = 120  # seconds
 _MARK = "matriarch-databases="

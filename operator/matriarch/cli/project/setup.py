@@ -10,6 +10,7 @@ import os
 import re
 import secrets
 import sys
+from collections.abc import Sequence
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 
@@ -19,19 +20,19 @@ from matriarch.cli.backup_options import BackupOptions
 from matriarch.cli.options import StoreOptions
 from matriarch.cli.project import files
 from matriarch.cli.project.discovery import FoundDatabase, find_database
+from matriarch.cli.project.earlier_backups import EarlierBackups, describe_next_steps, read_earlier_backups
 from matriarch.cli.settings import stores
 from matriarch.cli.settings.project import PRIVATE_FOLDER, PROJECT_FILE, DatabaseChoice, Project
 from matriarch.cli.standalone.backups.create import back_up
-from matriarch.cli.standalone.context import STORE_OUTAGE, StoreAccess, create_directory
+from matriarch.cli.standalone.context import StoreAccess, create_directory
 from matriarch.cli.terminal import note, printable, usage, warn
 from matriarch.common.database_url import is_sqlite_url, sqlite_path, unwrap_url
 from matriarch.common.errors import MatriarchError, Refused
 from matriarch.common.reasons import Reason
-from matriarch.migrations.known_tools import ProjectTool, detect_tool
+from matriarch.migrations.project_tool import ProjectTool, detect_tool
 from matriarch.repository import catalog
 from matriarch.repository.spec import StoreSpec
-from matriarch.repository.stores.factory import open_store
-from matriarch.sql.server import Server, choose_server
+from matriarch.sql.server import NoDatabase, Server, choose_server
 
 _NEXT = """
 Next:
@@ -59,12 +60,18 @@ def set_up(url: str | None, store: str | None, *, yes: bool) -> None:
         database = _plan_database(project, url, tool, additions)
         _plan_migrations(project, tool, additions)
         specs = _plan_stores(project, store, additions)
-        key = _plan_key(project, specs, additions)
+        earlier = read_earlier_backups(specs, must_respond=project.is_initialized)
+        key = _plan_key(project, earlier, additions)
+        is_present = _check_database(database.url, has_backups=bool(earlier))
+        question = "Save these settings?" if earlier else "Save these settings and take a backup?"
         # Nothing is replaced, so a script needs no --yes.
-        terminal.confirm("Save these settings and take a backup?", yes=yes or not sys.stdin.isatty())
+        terminal.confirm(question, yes=yes or not sys.stdin.isatty())
         _write(project, additions)
         for spec in specs:
             create_directory(spec)
+        if earlier:  # The database may be empty or hold only seed data, and `restore` takes the newest backup.
+            note(describe_next_steps(earlier, has_database=is_present))
+            return
         try:
             back_up(database.url, BackupOptions(database=database.names))
             StoreAccess(StoreOptions()).in_each_store(_verify)
@@ -95,7 +102,6 @@ def _plan_database(project: Project, url: str | None, tool: ProjectTool | None, 
     if is_another or (project.is_initialized and saved is None and setting is None):
         usage(f"The saved settings are not overwritten. Set DATABASE_URL in .env, or edit {PROJECT_FILE}.")
     note(printable(f"Database:   {database.address}, from {found.origin}"))
-    _require_reachable(found.url)
     is_unnamed = saved is None and found.variable is None and setting is None
     if is_unnamed and url is None and re.fullmatch(r"sqlite:\./[-\w./]+", relative := _portable(found.url)):
         new.settings["DATABASE_URL"] = f"${{DATABASE_URL:-{relative}}}"  # It is no secret, and a fresh clone needs it.
@@ -109,12 +115,30 @@ def _plan_database(project: Project, url: str | None, tool: ProjectTool | None, 
     return database
 
 
-def _require_reachable(url: str) -> None:
+def _check_database(url: str, *, has_backups: bool) -> bool:
+    """Return whether the database exists. It may be missing only if there are backups to restore it from."""
     if not is_sqlite_url(url):
-        terminal.run(choose_server([Server.from_url(url)], "any"))
-    elif not sqlite_path(url).is_file():
-        message = f"{sqlite_path(url)} does not exist. Run your migrations first, or name another file with --url."
-        raise Refused(message, reason=Reason.DATABASE_NOT_FOUND)
+        return terminal.run(_check_server(Server.from_url(url), has_backups=has_backups))
+    path = sqlite_path(url)
+    if not path.is_file() and not has_backups:
+        raise Refused(
+            f"{path} does not exist, and no backup of it was found. Run your migrations first, or name another "
+            "file with --url. To restore it, set the store that has its backups.",
+            reason=Reason.DATABASE_NOT_FOUND,
+        )
+    return path.is_file()
+
+
+async def _check_server(server: Server, *, has_backups: bool) -> bool:
+    try:
+        await choose_server([server], "any")
+    except MatriarchError as error:
+        if has_backups and isinstance(error, NoDatabase):
+            return False
+        if has_backups:
+            note("Backups exist. Once the server accepts this login, run `matriarch init`, then `matriarch restore`.")
+        raise
+    return True
 
 
 def _portable(url: str) -> str:
@@ -150,7 +174,7 @@ def _plan_stores(project: Project, flag: str | None, new: _Additions) -> tuple[S
     return specs
 
 
-def _plan_key(project: Project, specs: tuple[StoreSpec, ...], new: _Additions) -> str | None:
+def _plan_key(project: Project, earlier: Sequence[EarlierBackups], new: _Additions) -> str | None:
     """Return where the key is, or None if backups are not encrypted."""
     if not stores.is_on(project, "BACKUP_ENCRYPTION"):
         return None
@@ -162,8 +186,7 @@ def _plan_key(project: Project, specs: tuple[StoreSpec, ...], new: _Additions) -
         usage(f"{PROJECT_FILE} names no key. Set BACKUP_ENCRYPTION_KEY, or add BACKUP_KEY_FILE=.matriarch/backup.key.")
     path = project.path(setting) if setting else PRIVATE_FOLDER / "backup.key"
     if not path.exists():
-        for spec in specs:
-            _require_no_other_key(spec, path, must_respond=project.is_initialized)
+        _require_no_other_key(earlier, path)
         new.secrets[path] = secrets.token_hex(32)
     if setting is None:
         new.settings["BACKUP_KEY_FILE"] = str(path)
@@ -171,21 +194,15 @@ def _plan_key(project: Project, specs: tuple[StoreSpec, ...], new: _Additions) -
     return os.path.relpath(path)
 
 
-def _require_no_other_key(spec: StoreSpec, path: Path, *, must_respond: bool) -> None:
-    if spec.local is not None and not Path(spec.local.path).exists():
-        return
-    try:
-        manifests = catalog.read_catalog(open_store(spec, outage=STORE_OUTAGE)).manifests
-    except MatriarchError:
-        if must_respond:
-            raise
-        return  # The backup reports it.
-    if any(manifest.body.encryption for manifest in manifests):
-        raise Refused(
-            f"{stores.address(spec)} already has backups, which a new key could not restore. Copy their key to {path}, "
-            "set BACKUP_ENCRYPTION_KEY, or choose another store.",
-            reason=Reason.KEY_MISSING,
-        )
+def _require_no_other_key(earlier: Sequence[EarlierBackups], path: Path) -> None:
+    for found in earlier:
+        if found.is_encrypted:
+            raise Refused(
+                f"{found.store} already has backups, which a new key could not restore. Copy their key to {path}, or "
+                "set BACKUP_ENCRYPTION_KEY. Then run `matriarch init` again, and `matriarch restore` to bring the data "
+                "back. For another database, choose another store.",
+                reason=Reason.KEY_MISSING,
+            )
 
 
 def _write(project: Project, new: _Additions) -> None:

@@ -13,7 +13,8 @@ from matriarch.cli.standalone.migrate import Target
 from matriarch.cli.terminal import note, usage
 from matriarch.common.prisma_project import package_folder
 from matriarch.migrations.database import Timeouts
-from matriarch.migrations.known_tools import PRISMA_8, PRISMA_MIGRATIONS, detect_tool
+from matriarch.migrations.known_tools import PRISMA_MIGRATIONS
+from matriarch.migrations.project_tool import PRISMA_8, detect_tool, detect_tools, tool_in, why_no_files
 from matriarch.migrations.source import Tool
 
 if TYPE_CHECKING:  # It loads the backup engines.
@@ -27,12 +28,13 @@ def choose_files(url: str, directory: Path | None, tool: Tool | None, placeholde
     project = Project.find()
     directory = directory or project.migrations
     tool = tool or project.tool
-    if directory is None and not PRISMA_MIGRATIONS.is_dir() and (found := detect_tool(project.root)):
-        if found.migrations is not None:
-            directory = Path(os.path.relpath(project.root / found.migrations))
-            tool = tool or ("sql" if found.tool == "sql" else "prisma")
-        elif found != PRISMA_8:  # which has a refusal of its own
-            usage(f"This project uses {found.name}. Run `migrate check` or `migrate deploy`, or add --migrations.")
+    if directory is None and not PRISMA_MIGRATIONS.is_dir():
+        tools = detect_tools(project.root)
+        if len(tools) == 1 and tools[0].migrations is not None:
+            directory = Path(os.path.relpath(project.root / tools[0].migrations))
+            tool = tool or ("sql" if tools[0].tool == "sql" else "prisma")
+        elif tools and tools != [PRISMA_8]:  # which has a refusal of its own
+            usage(" ".join(why_no_files(tools)))
     return Target(url, directory or PRISMA_MIGRATIONS, tool or "prisma", {name: value for name, _, value in parts})
 
 
@@ -47,7 +49,7 @@ def choose_command(
     if not words:
         project = Project.find()
         folder = project.root if directory is None else package_folder(directory.absolute()) or project.root
-        found = detect_tool(folder)
+        found = tool_in(folder) if directory or project.migrations else detect_tool(folder)
         if found == PRISMA_8:
             applies = (tool or project.tool) != "sql" and not (directory and any(directory.rglob("*.sql")))
         else:
@@ -57,7 +59,8 @@ def choose_command(
                 usage("--tool command needs a command, as in -- alembic upgrade head.") if tool == "command" else None
             )
         words = found.command
-        note(f"using {found.name}: {shlex.join(words)}")
+        folder /= found.folder
+        note(f"using {found.label}: {shlex.join(words)}")
     from matriarch.migrations.other_tools.local_command import LocalCommand
 
     return LocalCommand(tuple(words), folder, timeouts, url, redirects_django=bool(found and found.name == "Django"))

@@ -7,12 +7,15 @@ instead of being raised, because the database's history decides whether they mat
 
 from __future__ import annotations
 
+import os
 import re
 from collections.abc import Mapping
 from dataclasses import replace
 from pathlib import Path
 from urllib.parse import unquote
 
+from matriarch.migrations.known_tools import PRISMA_MIGRATIONS
+from matriarch.migrations.project_tool import why_no_files
 from matriarch.migrations.source import drizzle, flyway, numbered, prisma
 from matriarch.migrations.source.folder import list_folder, unpaired_down_files
 from matriarch.migrations.source.model import MigrationFile, MigrationSource, Tool, bad_source
@@ -59,6 +62,8 @@ def read_migrations(
             )
         return replace(source, files=files, warnings=(*source.warnings, *unpaired_down_files(folder, files)))
     except OSError as error:
+        if directory == PRISMA_MIGRATIONS and not os.path.lexists(directory.parent):  # the default, without Prisma
+            raise bad_source(" ".join(why_no_files([]))) from None
         raise bad_source(
             f"Cannot read {error.filename}: {error.strerror}. Check the path of the migrations directory."
         ) from None

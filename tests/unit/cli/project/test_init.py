@@ -13,7 +13,7 @@ from matriarch.cli.settings.project import Project
 from matriarch.cli.terminal import Exit
 from matriarch.sql.url import parse_url
 from tests.sqlite.support import NOTES, execute, query
-from tests.unit.cli.project.support import result, run
+from tests.unit.cli.project.support import URL, result, run
 
 
 def test_after_init_the_commands_need_no_options(database, monkeypatch):
@@ -28,7 +28,7 @@ def test_after_init_the_commands_need_no_options(database, monkeypatch):
 
     monkeypatch.chdir("prisma")
     assert str(database) in run("backup").stderr
-    assert [each["encrypted"] for each in result("backups")["backups"]] == [True] * 3
+    assert [each["encrypted"] for each in result("backups")["backups"]] == [True] * 2
     assert result("status")["health"] == "healthy"
     assert result("doctor", "backups")["healthy"]
     execute(database, "DELETE FROM note")
@@ -57,6 +57,26 @@ def test_a_clone_gets_a_key_unless_the_store_needs_the_old_one():
     shutil.rmtree("my backups")
     run("init")
     assert len(result("backups", "--store", "my backups")["backups"]) == 1
+
+
+@pytest.mark.parametrize("schema", [None, NOTES + "; DELETE FROM note"], ids=["missing", "empty"])
+def test_init_puts_no_backup_in_front_of_earlier_ones(database, schema):
+    Path(".env").write_text(f"{URL}BACKUP_STORE=.matriarch/backups,shared")
+    run("init")
+    shutil.rmtree(".matriarch/backups")
+    database.unlink()
+    if schema:
+        execute(database, schema)
+
+    assert "matriarch restore" in run("init").stderr
+    run("restore", "--yes")
+    assert query(database, "SELECT count(*) FROM note") == [2]
+
+    execute(database, "DELETE FROM note WHERE rowid = 1")
+    run("backup")
+    assert result("status")["health"] == "healthy"
+    run("restore", "--yes")
+    assert query(database, "SELECT count(*) FROM note") == [1]
 
 
 def test_sqlite_backups_do_not_count_after_a_move_to_postgresql(tmp_path):
