@@ -17,6 +17,7 @@ from urllib.parse import quote, urlencode
 import asyncpg
 
 from matriarch.backup.postgresql.drill.server import TemporaryServer, temporary_folder, temporary_server
+from matriarch.backup.postgresql.installed_tools import require_tool
 from matriarch.backup.postgresql.load.naming import BUILT_IN, restored_extensions
 from matriarch.backup.postgresql.load.request import RestoreRequest
 from matriarch.backup.postgresql.load.restore import restore
@@ -195,6 +196,7 @@ async def _load_physical(
     server: TemporaryServer, opened: OpenedManifest, request: RestoreRequest, database: str
 ) -> str:
     """Recover to the end of the backup, without the WAL archive."""
+    await asyncio.to_thread(require_tool, "postgres", opened.body.origin.major)
     files = physical.PhysicalRestoreRequest(
         store=request.store,
         keys=request.keys,

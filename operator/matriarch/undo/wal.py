@@ -11,7 +11,7 @@ from datetime import datetime, timedelta
 from pathlib import Path
 
 from matriarch.backup.postgresql.drill.recovered import RecoverySource
-from matriarch.backup.postgresql.subprocesses import find_tool, tool_version
+from matriarch.backup.postgresql.installed_tools import find_tool, require_tool
 from matriarch.backup.postgresql.wal_archive.names import WalName
 from matriarch.backup.postgresql.wal_archive.restorable import read_archive
 from matriarch.backup.postgresql.wal_archive.wal_repository import system_of
@@ -59,11 +59,7 @@ class ArchivedWal:
                 "also works with other backups.",
                 reason=Reason.WAL_MISSING,
             )
-        if tool_version("pg_waldump", live.major)[0] != live.major:
-            raise Refused(
-                f"Undo needs the server programs of PostgreSQL {live.major}. Run it in the cluster's image.",
-                reason=Reason.VERSION_UNSUPPORTED,
-            )
+        require_tool("pg_waldump", live.major)
         self.live, self.last = live, max(self.stored)
         self._source = source
         self._folder = folder

@@ -14,7 +14,6 @@ import fcntl
 import os
 import re
 import select
-import shutil
 import signal
 import subprocess
 import sys
@@ -26,8 +25,9 @@ from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from typing import IO
 
+from matriarch.backup.postgresql.installed_tools import find_tool, tool_error, tool_version  # noqa: F401
 from matriarch.common.cancellation import StopFlag
-from matriarch.common.errors import Refused, Unavailable
+from matriarch.common.errors import Unavailable
 from matriarch.common.reasons import Reason
 
 STALL = 900.0  # Seconds without output after which a subprocess counts as stalled.
@@ -37,7 +37,6 @@ _NAP = 0.0005  # seconds
 _NAPS = 8
 _QUOTES = re.compile(r"DETAIL:|CONTEXT:|psql:\S+ (WARNING|NOTICE|INFO):")
 """Error fields and notices that may quote row data. A value in them can span several lines."""
-_VERSIONS_DIR = Path("/usr/lib/postgresql")
 
 
 class Subprocess:
@@ -74,10 +73,7 @@ class Subprocess:
                 process_group=0 if group else None,
             )
         except OSError as error:
-            raise Refused(
-                f"Cannot start {self.tool} ({error.strerror}); install PostgreSQL's client tools.",
-                reason=Reason.VERSION_UNSUPPORTED,
-            ) from None
+            raise tool_error(f"Cannot start {self.tool} ({error.strerror}).", self.tool, major) from None
         self._lines: deque[str] = deque(maxlen=50)
         self._on_line = on_line
         assert self._process.stderr is not None
@@ -225,46 +221,3 @@ def data_major(pgdata: Path) -> int | None:
         return int((pgdata / "PG_VERSION").read_text())
     except (OSError, ValueError):
         return None
-
-
-def find_tool(tool: str, major: int | None = None) -> str:
-    """Return the tool's path, searching PATH and then Debian's per-version directories, newest first.
-
-    Among the per-version directories, that of `major` wins, even if another one is on PATH.
-
-    Raises Refused (VersionUnsupported).
-    """
-    found = shutil.which(tool)
-    matching = _VERSIONS_DIR / str(major) / "bin" / tool
-    if (found is None or Path(found).is_relative_to(_VERSIONS_DIR)) and matching.exists():
-        return str(matching)
-    if found is not None:
-        return found
-    folders = _VERSIONS_DIR.glob("*/bin")
-    for folder in sorted(folders, key=lambda p: (len(p.parent.name), p.parent.name), reverse=True):
-        if (folder / tool).exists():
-            return str(folder / tool)
-    raise Refused(
-        f"{tool} is not installed here; install PostgreSQL's client tools (and contrib, for pg_amcheck).",
-        reason=Reason.VERSION_UNSUPPORTED,
-    )
-
-
-def tool_version(tool: str, major: int | None = None) -> tuple[int, int]:
-    """Return the tool's version, such as (17, 6) for `pg_dump (PostgreSQL) 17.6`.
-
-    Raises Refused (VersionUnsupported).
-    """
-    try:
-        text = subprocess.run(
-            [find_tool(tool, major), "--version"], capture_output=True, text=True, timeout=30, check=True
-        ).stdout
-    except (OSError, subprocess.SubprocessError):
-        raise Refused(
-            f"{tool} is missing or does not run; install PostgreSQL's client tools.",
-            reason=Reason.VERSION_UNSUPPORTED,
-        ) from None
-    match = re.search(r"\(PostgreSQL\) (\d+)(?:\.(\d+))?", text)
-    if match is None:
-        raise Refused(f"Cannot parse the version of {tool}: {text.strip()[:100]}", reason=Reason.VERSION_UNSUPPORTED)
-    return int(match[1]), int(match[2] or 0)

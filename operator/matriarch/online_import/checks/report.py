@@ -6,8 +6,8 @@ import asyncio
 from copy import deepcopy
 from dataclasses import replace
 
+from matriarch.backup.postgresql.installed_tools import tool_error, tool_version
 from matriarch.backup.postgresql.logical.properties import create_sql, read_properties
-from matriarch.backup.postgresql.subprocesses import tool_version
 from matriarch.common.errors import Refused
 from matriarch.common.progress import size
 from matriarch.common.reasons import Reason
@@ -101,9 +101,10 @@ async def _check_pg_dump(source: Side, target: Side) -> list[Finding]:
         major, _ = await asyncio.to_thread(tool_version, "pg_dump", target.major)
     except Refused as error:
         return [Finding("obstacle", "PgDump", str(error))]
-    message = f"pg_dump {major} cannot read the source."
-    fix = f"Put pg_dump {target.major} on the PATH."
-    return [Finding("obstacle", "PgDump", message, fix)] if major < source.major else []
+    if major >= source.major:
+        return []
+    refusal = tool_error(f"pg_dump {major} cannot read the source.", "pg_dump", target.major)
+    return [Finding("obstacle", "PgDump", str(refusal))]
 
 
 async def _check_empty(target: Side, size_bytes: int, options: Options) -> list[Finding]:

@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from matriarch.backup.postgresql.subprocesses import find_tool
+from matriarch.backup.postgresql.installed_tools import find_tool
 from matriarch.common.errors import Refused
 from matriarch.common.reasons import Reason
 

@@ -31,7 +31,8 @@ from matriarch.backup.postgresql.drill.settings import (
     settings,
     worker_settings,
 )
-from matriarch.backup.postgresql.subprocesses import data_major, find_tool
+from matriarch.backup.postgresql.installed_tools import find_tool, require_temporary_server
+from matriarch.backup.postgresql.subprocesses import data_major
 from matriarch.common.cancellation import in_thread
 from matriarch.common.errors import Corrupt, Refused
 from matriarch.common.reasons import Reason
@@ -119,6 +120,7 @@ class TemporaryServer:
 
     async def start_empty(self, major: int | None, extensions: Mapping[str, Collection[str]]) -> None:
         """Create and start a server for a logical backup. Raises MatriarchError."""
+        await asyncio.to_thread(require_temporary_server, major)
         await self.create(major)
         try:
             async with asyncio.timeout(START_TIMEOUT):

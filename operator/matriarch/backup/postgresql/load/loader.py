@@ -19,14 +19,14 @@ from matriarch.backup.postgresql.load import search_path, target
 from matriarch.backup.postgresql.load.errors import load_error, skip_warning
 from matriarch.backup.postgresql.load.extension_rows import MovedRows, RowFinder, reorder
 from matriarch.backup.postgresql.load.left_out import read_filter
-from matriarch.backup.postgresql.load.parallel import ParallelLoad
+from matriarch.backup.postgresql.load.parallel import ParallelLoad, check_tool
 from matriarch.backup.postgresql.load.removed_settings import without_removed_settings
 from matriarch.backup.postgresql.load.request import RestoreRequest
 from matriarch.backup.postgresql.load.target import TargetDatabase
 from matriarch.backup.postgresql.logical import roles
 from matriarch.backup.postgresql.logical.properties import create_sql, properties_sql
 from matriarch.backup.postgresql.logical.saved_settings import settings_for_load
-from matriarch.backup.postgresql.subprocesses import Subprocess, tool_version
+from matriarch.backup.postgresql.subprocesses import Subprocess
 from matriarch.common.cancellation import StopFlag, in_thread
 from matriarch.common.errors import Corrupt, Unavailable
 from matriarch.common.progress import ProgressTracker
@@ -126,7 +126,7 @@ async def load(
             sql, settings[name], database.extensions, partial=is_partial, dump_filter=filters[name]
         )
         try:
-            await _feed(server, places[name].temporary, rewritten, stop, heard=heard)
+            await _feed(server, places[name].temporary, rewritten, stop, major=opened.body.origin.major, heard=heard)
         except Corrupt as error:
             filters[name].refuse_dependent(error)
             raise
@@ -151,7 +151,15 @@ async def load(
                     f"Rotated logins of existing roles are restored without a password: {', '.join(stale)}."
                 )
             # Use one transaction, because the next attempt would treat half-created roles as the target's own.
-            await _feed(server, "postgres", iter([memoryview(roles_sql)]), stop, "--single-transaction", heard=heard)
+            await _feed(
+                server,
+                "postgres",
+                iter([memoryview(roles_sql)]),
+                stop,
+                "--single-transaction",
+                major=opened.body.origin.major,
+                heard=heard,
+            )
         elif section.kind == "create":
             create_section = await asyncio.to_thread(splitter.whole, section)
         elif section.kind == "database" and database in by_name:
@@ -172,7 +180,7 @@ async def load(
     await asyncio.to_thread(splitter.finish)
     if opened.body.directory is not None:
         # Client tools before 17 write nothing that an older server rejects.
-        older = session.get_server_version() < (17,) <= tool_version("pg_restore")
+        older = session.get_server_version() < (17,) <= check_tool(opened)
         load = ParallelLoad(request, opened, server, older=older)
         for name, known in by_name.items():
             left = await in_thread(partial(load.database, name, places[name].temporary, settings[name].for_rows()))
@@ -187,7 +195,8 @@ async def load(
             if accepted := without_removed_settings(statement, major, warn_once):
                 await session.execute(accepted)
     if for_all:
-        await _feed(server, "postgres", iter([memoryview("".join(for_all).encode())]), stop, heard=heard)
+        statements = memoryview("".join(for_all).encode())
+        await _feed(server, "postgres", iter([statements]), stop, major=opened.body.origin.major, heard=heard)
 
 
 async def _set_defaults(session: Session, subject: str, settings: Mapping[str, str]) -> None:
@@ -215,6 +224,7 @@ async def _feed(
     pieces: Iterator[bytes | memoryview],
     stop: StopFlag,
     *options: str,
+    major: int,
     heard: Callable[[str], None] = lambda _: None,
 ) -> None:
     """Load one section with one psql. Raises Corrupt (RestoreFailed) or Unavailable, with psql's error message."""
@@ -223,7 +233,7 @@ async def _feed(
     # tables would need as many locks.
     arguments = ["psql", "-X", "-q", "-w", "-v", "ON_ERROR_STOP=1", "-v", "VERBOSITY=terse", "-v", "SHOW_CONTEXT=never",
                  *options, "--dbname", conninfo, "-f", "-"]  # fmt: skip
-    child = Subprocess(arguments, environment, stdin=True, on_line=heard)
+    child = Subprocess(arguments, environment, stdin=True, major=major, on_line=heard)
 
     def work() -> int:
         # A proxy may have dropped the parameters from the login.

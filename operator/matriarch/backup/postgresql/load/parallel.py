@@ -15,9 +15,10 @@ from functools import partial
 from matriarch.backup.postgresql.dump.copy_reader import await_with_check
 from matriarch.backup.postgresql.dump.directory_objects import jobs, read
 from matriarch.backup.postgresql.dump.workers import run_in_workers
+from matriarch.backup.postgresql.installed_tools import require_tool
 from matriarch.backup.postgresql.load.errors import load_error
 from matriarch.backup.postgresql.load.request import RestoreRequest
-from matriarch.backup.postgresql.subprocesses import Subprocess, tool_version
+from matriarch.backup.postgresql.subprocesses import Subprocess
 from matriarch.common.architecture import PrivateFile, private_file
 from matriarch.common.cancellation import StopFlag
 from matriarch.common.errors import Corrupt, Refused, Unavailable
@@ -36,16 +37,15 @@ _FAILURE = re.compile(r"from TOC entry \d+;|could not execute query: .*|errors i
 _WORTH_RETRY = re.compile("does not exist|deadlock detected")
 
 
-def check_tool(opened: OpenedManifest) -> None:
-    """Raise Refused (VersionUnsupported) unless the installed pg_restore can read the backup's archives."""
+def check_tool(opened: OpenedManifest) -> tuple[int, int]:
+    """Return the version of pg_restore. Raises Refused (VersionUnsupported) if it cannot read the backup's archives."""
+    return require_tool("pg_restore", _archive_major(opened))
+
+
+def _archive_major(opened: OpenedManifest) -> int:
+    """Return the version of the pg_dump that wrote the backup, which may be later than that of its server."""
     made = re.search(r"\bpg_dump (\d+)", opened.body.origin.tool_version)
-    major, _ = tool_version("pg_restore")
-    if made is not None and major < int(made[1]):
-        raise Refused(
-            f"pg_restore is version {major}, but pg_dump {made[1]} wrote this backup; install client tools of "
-            "that version.",
-            reason=Reason.VERSION_UNSUPPORTED,
-        )
+    return int(made[1]) if made else opened.body.origin.major
 
 
 @dataclass(frozen=True, slots=True)
@@ -165,7 +165,8 @@ class ParallelLoad:
         files = [file.descriptor for file in (archive, wanted) if file is not None]
         chosen = [] if wanted is None else [f"--use-list={wanted.path}"]
         arguments = ["pg_restore", *options, *chosen, archive.path]
-        child = Subprocess(arguments, environment, stdout=True, files=files, group=True, on_line=on_line)
+        major = _archive_major(self.opened)
+        child = Subprocess(arguments, environment, stdout=True, files=files, group=True, major=major, on_line=on_line)
         code, text = child.output(self.request.stop)
         if code < 0:
             raise Unavailable(f"pg_restore was killed by signal {-code}.", reason=Reason.TARGET_UNAVAILABLE)

@@ -11,9 +11,9 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from datetime import UTC
 
+from matriarch.backup.postgresql.installed_tools import require_tool
 from matriarch.backup.postgresql.recovery import restore as physical_restore
 from matriarch.backup.postgresql.recovery import unpacking
-from matriarch.backup.postgresql.subprocesses import tool_version
 from matriarch.backup.postgresql.wal_archive.listing import read_listing
 from matriarch.backup.postgresql.wal_archive.restorable import base_of, choose_backup, read_archive, require_route
 from matriarch.common.errors import Corrupt, Refused
@@ -213,9 +213,11 @@ def _same_version(opened: OpenedManifest, *, check_only: bool) -> None:
     made = opened.body.origin.major
     if check_only and str(made) in VERSIONS:
         return
-    if made != (here := tool_version("postgres", made)[0]):
+    try:
+        require_tool("postgres", made)
+    except Refused as error:
         raise Refused(
-            f"{opened.body.name} is from PostgreSQL {made}, but this image has {here}, and a physical backup "
-            f"needs the same major version. Use an image with PostgreSQL {made}, or restore a logical backup.",
-            reason=Reason.VERSION_UNSUPPORTED,
-        )
+            f"{opened.body.name} is a physical backup from PostgreSQL {made}. Use an image with that version, or "
+            f"restore a logical backup. Outside Kubernetes: {error}",
+            reason=error.reason,
+        ) from None

@@ -17,7 +17,8 @@ from pathlib import Path
 
 from matriarch.backup.postgresql.basebackup.control_file import system_identifier, with_identifier
 from matriarch.backup.postgresql.basebackup.exclude import CONTROL
-from matriarch.backup.postgresql.subprocesses import data_major, find_tool
+from matriarch.backup.postgresql.installed_tools import find_tool
+from matriarch.backup.postgresql.subprocesses import data_major
 from matriarch.common.errors import Corrupt
 from matriarch.common.reasons import Reason
 

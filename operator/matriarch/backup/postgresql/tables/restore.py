@@ -20,7 +20,6 @@ from matriarch.backup.postgresql.load.naming import restored_extensions
 from matriarch.backup.postgresql.load.request import RestoreRequest
 from matriarch.backup.postgresql.load.restore import restore
 from matriarch.backup.postgresql.recovery.plan import await_archived, plan_recovery
-from matriarch.backup.postgresql.subprocesses import tool_version
 from matriarch.backup.postgresql.tables.access import check_schema
 from matriarch.backup.postgresql.tables.catalog import select_tables
 from matriarch.backup.postgresql.tables.transfer import TableTransfer, find_own_copies
@@ -174,7 +173,6 @@ async def _loaded(
     )
     tracker = source.tracker
     major = opened.body.origin.major
-    await asyncio.to_thread(_require_server_programs, major)
     async with temporary_server(source.folder) as place:
         place.overrides |= {"fsync": "off", "full_page_writes": "off"}
         await place.start_empty(major, restored_extensions(opened.details.databases))
@@ -200,17 +198,6 @@ async def _load(request: RestoreRequest) -> str:
             "quote a row, and is left out. A restore of the whole backup under a new name writes it to the server log.",
             reason=error.reason,
         ) from None
-
-
-def _require_server_programs(major: int) -> None:
-    with contextlib.suppress(Refused):
-        if tool_version("postgres", major)[0] >= major:
-            return
-    raise Refused(
-        f"The backup is loaded into a temporary server first. Install the PostgreSQL server {major} or later on this "
-        "machine, or restore the whole backup under a new database name.",
-        reason=Reason.VERSION_UNSUPPORTED,
-    )
 
 
 def _explain(error: Exception) -> MatriarchError:
