@@ -11,6 +11,7 @@ import json
 import re
 import secrets
 from collections.abc import Mapping
+from dataclasses import dataclass
 from typing import Any
 
 from matriarch.common.errors import Corrupt, Refused
@@ -21,6 +22,18 @@ from matriarch.repository.spec import ClusterIdentity
 from matriarch.repository.stores.base import ObjectExists, Store
 
 OWNER = "owner.json"
+
+
+@dataclass(frozen=True, slots=True)
+class FolderOwner:
+    system_identifier: str
+    cluster: str | None  # namespace/name, if the operator writes to the folder
+    is_sqlite: bool
+
+    def __str__(self) -> str:
+        if self.cluster is not None:
+            return f"cluster {self.cluster}"
+        return "a SQLite database" if self.is_sqlite else "another server"
 
 
 def folders(store: Store) -> list[str]:
@@ -103,6 +116,13 @@ def claim(
         _recheck_conditional_writes(store, found)
 
 
+def check_claim(store: Store, system_identifier: str) -> None:
+    """Raise what `claim` would, including the errors of a store that cannot be written, but claim nothing."""
+    if (found := store.get(OWNER)) is not None:
+        check_owner(store, found, system_identifier)
+        _recheck_conditional_writes(store, found)
+
+
 def sqlite_identifier(cluster: ClusterIdentity | None) -> str:
     """Return the number that stands in for the system identifier, which SQLite does not have.
 
@@ -164,28 +184,37 @@ def _recheck_conditional_writes(store: Store, owner_file: bytes) -> None:
     _require_conditional_writes(store)
 
 
-def check_owner(store: Store, found: bytes | None, system_identifier: str) -> None:
+def read_owner(store: Store) -> FolderOwner | None:
+    """Return None if the folder is unclaimed. Raises Corrupt."""
+    found = store.get(OWNER)
+    return None if found is None else _parse_owner(store, found)
+
+
+def _parse_owner(store: Store, content: bytes | None) -> FolderOwner:
     try:
-        owner = json.loads(found or b"")
-        other = owner["system_identifier"]
-        cluster = owner.get("cluster") or {}
-        whose = f"cluster {cluster['namespace']}/{cluster['name']}" if cluster else "another server"
-        if not cluster and owner.get("engine") == "sqlite":
-            whose = "a SQLite database"
+        owner = json.loads(content or b"")
+        cluster = owner.get("cluster")
+        name = f"{cluster['namespace']}/{cluster['name']}" if cluster else None
+        return FolderOwner(owner["system_identifier"], name, is_sqlite=owner.get("engine") == "sqlite")
     except (ValueError, KeyError, TypeError, AttributeError, RecursionError):
         raise Corrupt(
             f"{store.address}/{OWNER} is damaged; check which cluster owns the backups there before writing "
             "to this store.",
             reason=Reason.MANIFEST_CORRUPT,
         ) from None
+
+
+def check_owner(store: Store, found: bytes | None, system_identifier: str) -> None:
+    owner = _parse_owner(store, found)
+    other = owner.system_identifier
     if other != system_identifier and sqlite_identifier(None) in (other, system_identifier):
         raise Refused(
-            f"{store.address} holds the backups of {whose}; give this database a directory or prefix of its own.",
+            f"{store.address} holds the backups of {owner}; give this database a directory or prefix of its own.",
             reason=Reason.PREFIX_OWNED_BY_ANOTHER,
         )
     if other != system_identifier:
         raise Refused(
-            f"{store.address} holds the backups of {whose} (system {other}), but this is system "
+            f"{store.address} holds the backups of {owner} (system {other}), but this is system "
             f"{system_identifier}; give this cluster a prefix of its own.",
             reason=Reason.PREFIX_OWNED_BY_ANOTHER,
         )

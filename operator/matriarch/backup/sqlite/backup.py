@@ -59,12 +59,7 @@ def backup(request: BackupRequest) -> OpenedManifest:
     """
     task = request.task
     store = request.store
-    if task.method != "logical" or task.form != "plain" or task.databases:
-        raise Refused(
-            "A SQLite backup is always the whole file. Omit the method, format and databases.", reason=Reason.BAD_SPEC
-        )
-    if task.encryption and request.key is None:
-        raise Refused("Cannot encrypt the backup because no key was given.", reason=Reason.KEY_MISSING)
+    _check_task(request)
     name = BackupName(datetime.now(UTC), names.new_id()) if task.name is None else names.parse(task.name)
     if name is None:
         raise Refused(f"{task.name!r} is not a valid backup name.", reason=Reason.BAD_SPEC)
@@ -90,6 +85,29 @@ def backup(request: BackupRequest) -> OpenedManifest:
             return _store_copy(request, name, copy, marker, started, warnings)
 
 
+def check_preconditions(request: BackupRequest) -> None:
+    """Raise the error that would refuse this backup, without copying the database."""
+    _check_task(request)
+    request.store.check()
+    clock_warnings(request.store)
+    with database.open_database(request.path, stop=request.stop) as source:
+        source.execute("BEGIN")
+        tables = database.table_names(source)
+        check_length(source, request.path)
+    ownership.check_claim(request.store, ownership.sqlite_identifier(request.cluster))
+    _require_same_database(request, tables)
+
+
+def _check_task(request: BackupRequest) -> None:
+    task = request.task
+    if task.method != "logical" or task.form != "plain" or task.databases:
+        raise Refused(
+            "A SQLite backup is always the whole file. Omit the method, format and databases.", reason=Reason.BAD_SPEC
+        )
+    if task.encryption and request.key is None:
+        raise Refused("Cannot encrypt the backup because no key was given.", reason=Reason.KEY_MISSING)
+
+
 def _earlier_attempt(request: BackupRequest, name: BackupName) -> OpenedManifest | None:
     known = catalog.read_catalog(request.store, lambda backup_id: backup_id == name.id)
     for broken in known.broken:
@@ -105,7 +123,7 @@ def _earlier_attempt(request: BackupRequest, name: BackupName) -> OpenedManifest
 def _require_same_database(request: BackupRequest, tables: list[str]) -> list[str]:
     """Raise Refused (PrefixOwnedByAnother) if the store's newest backup is of another database. Return warnings."""
     store = request.store
-    newest = next((m for m in catalog.read_catalog(store).manifests if m.body.sqlite is not None), None)
+    newest = identity.newest_backup(store)
     if newest is None:
         return []
     try:
@@ -116,7 +134,8 @@ def _require_same_database(request: BackupRequest, tables: list[str]) -> list[st
     if not identity.is_same_database(previous, request.path, tables):
         raise Refused(
             f"{store.address} holds the backups of {newest.body.sqlite.path}, not of {request.path}. Give each "
-            "database a directory or prefix of its own. If this file replaces that one, add --same-database.",
+            "database a directory or prefix of its own. If this file replaces that one, run "
+            "`matriarch backup --same-database`.",
             reason=Reason.PREFIX_OWNED_BY_ANOTHER,
         )
     lost = {table.name for table in previous.details.sqlite_tables} - set(tables)

@@ -7,18 +7,35 @@ counts as the same database, moved, if the old path is vacant and the file has m
 
 from __future__ import annotations
 
+import contextlib
 import os
 from collections.abc import Collection
 from pathlib import Path
 
-from matriarch.repository.manifest import OpenedManifest
+from matriarch.common.errors import Corrupt, Refused
+from matriarch.repository.manifest import FullManifest, Manifest, OpenedManifest
+from matriarch.repository.stores.base import Store
 
 _COMMON_TABLES = frozenset(("_prisma_migrations",))  # unrelated applications have these too
 
 
+def newest_backup(store: Store) -> Manifest | None:
+    """Return the newest readable manifest of a SQLite file. It identifies the database that the folder belongs to."""
+    for key in sorted((entry.key for entry in store.list("manifests")), reverse=True):
+        with contextlib.suppress(Corrupt, Refused):
+            manifest = FullManifest.parse(store.get(key) or b"", where=key)
+            if manifest.body.sqlite is not None:
+                return manifest
+    return None
+
+
+def has_same_path(backup: Manifest, path: Path) -> bool:
+    return backup.body.sqlite is not None and os.path.realpath(backup.body.sqlite.path) == os.path.realpath(path)
+
+
 def is_same_database(backup: OpenedManifest, path: Path, tables: Collection[str]) -> bool:
     assert backup.body.sqlite is not None
-    if os.path.realpath(backup.body.sqlite.path) == os.path.realpath(path):
+    if has_same_path(backup.manifest, path):
         return True
     return not os.path.lexists(backup.body.sqlite.path) and has_most_tables(backup, tables)
 

@@ -24,8 +24,9 @@ from matriarch.backup.postgresql.databases import (
 )
 from matriarch.backup.postgresql.dump import directory_objects
 from matriarch.backup.postgresql.dump.database import dump_database, translate_errors
-from matriarch.backup.postgresql.logical.roles import dump_roles
+from matriarch.backup.postgresql.logical.roles import RolesText, dump_roles
 from matriarch.backup.postgresql.origin import origin_of
+from matriarch.backup.postgresql.owner.backup import require_readable
 from matriarch.backup.postgresql.subprocesses import find_tool, tool_version
 from matriarch.common.cancellation import StopFlag, in_thread
 from matriarch.common.errors import MatriarchError, Refused, Unavailable
@@ -68,15 +69,21 @@ class BackupRequest:
     stop: StopFlag = field(default_factory=StopFlag)
 
 
+@dataclass(frozen=True, slots=True)
+class _DumpSource:
+    server: Server
+    facts: ServerFacts
+    databases: list[DatabaseInfo]
+    roles: RolesText
+    pg_dump_version: tuple[int, int]
+    warnings: list[str]
+
+
 async def backup(request: BackupRequest) -> tuple[OpenedManifest, tuple[str, ...]]:
     """Make the backup and return its manifest and warnings. If the named backup is already complete, return it."""
     task = request.task
     store = request.store
-    if task.encryption and request.key is None:
-        raise Refused(
-            "Cannot encrypt the backup because no key was given; set BACKUP_ENCRYPTION_KEY or give a key file.",
-            reason=Reason.KEY_MISSING,
-        )
+    _require_key(request)
     request.tracker.step("Connecting")
     await asyncio.to_thread(store.check)
     name = _name(task)
@@ -92,6 +99,29 @@ async def backup(request: BackupRequest) -> tuple[OpenedManifest, tuple[str, ...
         request.tracker.note = "the standby interrupted the dump; retrying on the primary"
         opened = await _try(request, name, "primary")
     return opened, opened.body.warnings
+
+
+async def check_preconditions(request: BackupRequest) -> None:
+    """Raise the error that would refuse this backup, without reading any rows."""
+    _require_key(request)
+    await asyncio.to_thread(request.store.check)
+    source = await _check_source(request, request.prefer)
+    await asyncio.to_thread(clock_warnings, request.store)
+    await asyncio.to_thread(ownership.check_claim, request.store, source.facts.system_identifier)
+    if not source.facts.superuser:
+        for database in source.databases:
+            with translate_errors():
+                async with source.server.session(database.name, name="matriarch") as session:
+                    await require_readable(session, database.name)
+                    await session.close(timeout=5)  # Terminating it would log an error on the server.
+
+
+def _require_key(request: BackupRequest) -> None:
+    if request.task.encryption and request.key is None:
+        raise Refused(
+            "Cannot encrypt the backup because no key was given; set BACKUP_ENCRYPTION_KEY or give a key file.",
+            reason=Reason.KEY_MISSING,
+        )
 
 
 def _name(task: BackupTask) -> BackupName:
@@ -141,10 +171,9 @@ async def _try(request: BackupRequest, name: BackupName, prefer: Prefer) -> Open
         raise
 
 
-async def _attempt(request: BackupRequest, name: BackupName, prefer: Prefer) -> OpenedManifest:
-    store = request.store
+async def _check_source(request: BackupRequest, prefer: Prefer) -> _DumpSource:
+    """Choose the server and its databases. Raises Refused if they cannot be dumped from this machine."""
     task = request.task
-    tracker = request.tracker
     server = await choose_server(request.servers, prefer)
     session = await server.connect()
     try:
@@ -169,7 +198,20 @@ async def _attempt(request: BackupRequest, name: BackupName, prefer: Prefer) -> 
             "the server's version.",
             reason=Reason.VERSION_UNSUPPORTED,
         )
-    warnings = lacks + await asyncio.to_thread(clock_warnings, store)
+    return _DumpSource(server, facts, known, roles, version, lacks)
+
+
+async def _attempt(request: BackupRequest, name: BackupName, prefer: Prefer) -> OpenedManifest:
+    store = request.store
+    task = request.task
+    tracker = request.tracker
+    source = await _check_source(request, prefer)
+    server = source.server
+    facts = source.facts
+    known = source.databases
+    roles = source.roles
+    version = source.pg_dump_version
+    warnings = source.warnings + await asyncio.to_thread(clock_warnings, store)
     begun = names.timestamp(datetime.now(UTC))
     await asyncio.to_thread(ownership.claim, store, request.cluster, facts.system_identifier, begun)
     if not roles.passwords:

@@ -41,6 +41,7 @@ from matriarch.backup.postgresql.logical import fingerprint
 from matriarch.backup.postgresql.logical.fingerprint import Difference
 from matriarch.backup.postgresql.logical.postgres_database import POSTGRES
 from matriarch.backup.postgresql.logical.properties import last_options
+from matriarch.backup.postgresql.owner.into_postgres import is_operator_server, restore_into_postgres
 from matriarch.backup.postgresql.owner.restore import restore_as_owner
 from matriarch.backup.postgresql.owner.schemas import read_schemas
 from matriarch.backup.postgresql.subprocesses import find_tool, tool_version
@@ -118,6 +119,47 @@ async def _restore(request: RestoreRequest, opened: OpenedManifest) -> RestoreRe
     await _check_target(facts, opened)
     if not facts.superuser:
         return await restore_as_owner(request, server, facts, opened, wanted)
+    if request.into_postgres and any(d.name == POSTGRES for d in wanted):
+        try:
+            if not await is_operator_server(server):
+                return await _restore_with_postgres(request, server, facts, opened, wanted)
+        except DRIVER_ERRORS as error:
+            raise _explain(error) from error
+    return await _restore_databases(request, server, facts, opened, wanted)
+
+
+async def _restore_with_postgres(
+    request: RestoreRequest, server: Server, facts: ServerFacts, opened: OpenedManifest, selected: list[Database]
+) -> RestoreResult:
+    """Restore `postgres` in place, and then the other databases. No transaction can span both steps."""
+    postgres = next(d for d in selected if d.name == POSTGRES)
+    others = [d for d in selected if d.name != POSTGRES]
+    first = await restore_into_postgres(request, server, facts, opened, postgres)
+    if not others:
+        return first
+    try:
+        rest = await _restore_databases(request, server, facts, opened, others)
+    except MatriarchError as error:
+        kept = f" Its replaced rows are in {', '.join(first.kept_schemas)}." if first.kept_schemas else ""
+        error.args = (f"Only the database postgres was restored.{kept} For the others: {error}",)
+        raise
+    return replace(
+        rest,
+        databases=first.databases + rest.databases,
+        tables=first.tables + rest.tables,
+        rows=first.rows + rest.rows,
+        sequences=first.sequences + rest.sequences,
+        superusers=first.superusers + rest.superusers,
+        roles_without_password=first.roles_without_password + rest.roles_without_password,
+        schemas=first.schemas,
+        kept_schemas=first.kept_schemas,
+    )
+
+
+async def _restore_databases(
+    request: RestoreRequest, server: Server, facts: ServerFacts, opened: OpenedManifest, wanted: list[Database]
+) -> RestoreResult:
+    task = request.task
     if task.amcheck:
         find_tool("pg_amcheck")
     session = await server.connect("postgres", name="matriarch restore")

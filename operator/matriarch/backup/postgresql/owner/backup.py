@@ -19,7 +19,7 @@ from matriarch.backup.postgresql.logical.fingerprint import DUMPED_RELATION, Dum
 from matriarch.backup.postgresql.owner.limits import read_restore_limits
 from matriarch.backup.postgresql.owner.schemas import read_schemas, schemas_to_omit
 from matriarch.common.cancellation import StopFlag
-from matriarch.common.errors import Unavailable
+from matriarch.common.errors import Refused, Unavailable
 from matriarch.common.reasons import Reason
 from matriarch.postgres.sql import quote
 from matriarch.sql.server import Session
@@ -31,6 +31,14 @@ _FORCED = f"""
     WHERE c.relkind = 'r' AND row_security_active(c.oid) AND pg_has_role(c.relowner, 'USAGE') AND {DUMPED_RELATION}
       AND NOT current_setting('transaction_read_only')::boolean
     ORDER BY 1, 2
+"""  # noqa: S608 - made of constants
+
+_UNREADABLE = f"""
+    SELECT n.nspname, c.relname FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
+    WHERE c.relkind IN ('r', 'S') AND {DUMPED_RELATION} AND n.nspname <> ALL ($1)
+      AND (NOT has_schema_privilege(n.oid, 'USAGE') OR NOT has_table_privilege(c.oid, 'SELECT')
+           OR row_security_active(c.oid) AND (n.nspname, c.relname) NOT IN ({_FORCED}))
+    ORDER BY 1, 2 LIMIT 5
 """  # noqa: S608 - made of constants
 
 _NEEDED = """
@@ -95,6 +103,16 @@ async def read_scope(session: Session, database: str, warn: Callable[[str], None
         )
     preamble = "".join(f"CREATE SCHEMA IF NOT EXISTS {quote(s.name)};\n" for s in omitted if s.has_extension)
     return DumpScope(names, forced, preamble.encode())
+
+
+async def require_readable(session: Session, database: str) -> None:
+    """Raise Refused (PermissionDenied) if the dump would stop at a table that this role cannot read in full."""
+    omitted = [schema.name for schema in schemas_to_omit(await read_schemas(session))]
+    if tables := [f"{schema}.{table}" for schema, table in await session.fetch(_UNREADABLE, omitted)]:
+        raise Refused(
+            f"The role cannot read all of {', '.join(tables)} in {database}. It needs pg_read_all_data and BYPASSRLS.",
+            reason=Reason.PERMISSION_DENIED,
+        )
 
 
 @asynccontextmanager

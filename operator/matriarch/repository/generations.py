@@ -1,0 +1,95 @@
+"""Give each database that succeeds another a folder of its own in the same store.
+
+A folder has one owner (`ownership.py`), but a project outlives its server. The first generation is the store's root.
+Later ones are `generation-2/` and so on, each a complete store. A record in `generations/` announces each of them, so
+that one short listing finds them all, without any change to the project's settings.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import re
+from collections.abc import Callable
+from dataclasses import dataclass
+from pathlib import Path
+
+from matriarch.common.errors import Corrupt, Refused
+from matriarch.common.reasons import Reason
+from matriarch.repository import catalog
+from matriarch.repository.crypto.format import canonical
+from matriarch.repository.manifest import Manifest
+from matriarch.repository.spec import StoreSpec
+from matriarch.repository.stores.base import ObjectExists, Store
+from matriarch.repository.stores.factory import open_store
+
+OpenStore = Callable[[StoreSpec], Store]
+
+_RECORDS = "generations"
+_RECORD = re.compile(rf"{_RECORDS}/([1-9][0-9]{{0,8}})\.json")
+
+
+@dataclass(frozen=True, slots=True)
+class LocatedBackup:
+    folder: str  # relative to the store, and empty for its root
+    manifest: Manifest
+
+
+def _numbers(store: Store) -> list[int]:
+    return [int(record[1]) for entry in store.list(_RECORDS) if (record := _RECORD.fullmatch(entry.key))]
+
+
+def _folder_name(number: int) -> str:
+    return f"generation-{number}"
+
+
+def later_folders(store: Store) -> list[str]:
+    """Return the folders of the generations after the first, newest first."""
+    return [_folder_name(number) for number in sorted(_numbers(store), reverse=True)]
+
+
+def list_generations(spec: StoreSpec, store: Store) -> list[StoreSpec]:
+    """Return all generations, newest first. The last one is `spec` itself, which `store` has opened."""
+    return [*map(spec.below, later_folders(store)), spec]
+
+
+def add_generation(spec: StoreSpec, store: Store) -> StoreSpec:
+    """Announce the next generation. The caller must claim its folder, which also decides a race between two callers."""
+    number = max(_numbers(store), default=1) + 1
+    with contextlib.suppress(ObjectExists):
+        store.put(f"{_RECORDS}/{number}.json", canonical({"format": 1}), if_absent=True)
+    return spec.below(_folder_name(number))
+
+
+def has_backups(spec: StoreSpec, *, outage: float | None = None) -> bool:
+    """Return whether any generation has a backup, without reading one. Raises MatriarchError."""
+    if spec.local is not None and not Path(spec.local.path).exists():
+        return False
+    store = open_store(spec, outage=outage)
+    store.check()
+    folders = ["manifests", *(f"{folder}/manifests" for folder in later_folders(store))]
+    return any(any(store.list(folder)) for folder in folders)
+
+
+def locate(spec: StoreSpec, open_folder: OpenStore, backup_id: str) -> LocatedBackup:
+    """Find a backup in any generation. `latest` is the newest of all. Raises as `catalog.find` does."""
+    found: list[LocatedBackup] = []
+    absent: list[Refused] = []
+    for folder in (*later_folders(open_folder(spec)), ""):
+        try:
+            found.append(LocatedBackup(folder, catalog.find(open_folder(spec.below(folder)), backup_id).light))
+        except Refused as error:
+            if error.reason != Reason.BACKUP_NOT_FOUND:
+                raise
+            absent.append(error)
+        except Corrupt:
+            if not found:  # Damage in an earlier generation must not block the restore of a later one.
+                raise
+    if not found:
+        raise absent[0]
+    if backup_id != "latest" and len(found) > 1:
+        names = ", ".join(each.manifest.body.name for each in found)
+        raise Refused(
+            f"{backup_id} matches {len(found)} backups ({names}); specify the full name or the ID.",
+            reason=Reason.BACKUP_AMBIGUOUS,
+        )
+    return max(found, key=lambda each: each.manifest.body.finished)
