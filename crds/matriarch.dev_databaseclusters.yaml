@@ -50,6 +50,9 @@ spec:
           type: string
           jsonPath: .status.conditions[?(@.type=='Ready')].message
           priority: 1
+        - name: Recovery Point
+          type: date
+          jsonPath: .status.recoverableUntil
       schema:
         openAPIV3Schema:
           type: object
@@ -3652,6 +3655,10 @@ spec:
                     lastBackupName:
                       description: Its file name in the store.
                       type: string
+                    coveredUntil:
+                      description: When the newest good backup started.
+                      format: date-time
+                      type: string
                     lastSuccessAt:
                       format: date-time
                       type: string
@@ -3968,6 +3975,11 @@ spec:
                       description: Why the last attempt failed.
                       maxLength: 1024
                       type: string
+                recoverableUntil:
+                  description: 'The time up to which the stores can restore the data: from archived WAL, shipped changes or
+                    a backup.'
+                  format: date-time
+                  type: string
                 recoveryWindow:
                   description: The newest period for point-in-time recovery. Every write acknowledged before `until` can be
                     restored.
@@ -4279,6 +4291,11 @@ spec:
                     holdingSince:
                       description: First step of a running rollout or scale-down. Backups and Migrations wait for ten minutes
                         at most.
+                      format: date-time
+                      type: string
+                    placingSince:
+                      description: Since when instances wait for those with volumes to get their nodes. They wait for two
+                        minutes at most.
                       format: date-time
                       type: string
                     outdated:

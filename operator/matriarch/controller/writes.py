@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 from typing import Literal
 
 from matriarch.common.errors import MatriarchError
 from matriarch.controller.env import MANAGER, Env
+from matriarch.decide.cluster.health_events import health_events
 from matriarch.decide.conditions import Condition, next_conditions
 from matriarch.decide.objects import condition_of, has_finalizer, status_of, without_none
 from matriarch.decide.verdict import Readiness, Verdict
@@ -32,7 +33,12 @@ async def apply_status(
 
 
 async def report_part(
-    env: Env, cluster: Object, manager: str, types: Iterable[str], wanted: Iterable[Condition], **fields: Object | None
+    env: Env,
+    cluster: Object,
+    manager: str,
+    types: Collection[str],
+    wanted: Iterable[Condition],
+    **fields: Object | None,
 ) -> bool:
     """Write the conditions of these `types` and the `fields` that `manager` owns. Return whether they have changed."""
     conditions = next_conditions(cluster, wanted, env.now())
@@ -40,8 +46,16 @@ async def report_part(
     same_conditions = all(condition_of(cluster, kind) == by_type.get(kind, {}) for kind in types)
     if same_conditions and all((status_of(cluster).get(key) or {}) == (fields[key] or {}) for key in fields):
         return False
-    await apply_status(env, cluster, {"conditions": conditions, **without_none(fields)}, manager=manager, if_same="uid")
+    status = {"conditions": conditions, **without_none(fields)}
+    written = await apply_status(env, cluster, status, manager=manager, if_same="uid")
+    await record_health_changes(env, cluster, written, types)
     return True
+
+
+async def record_health_changes(env: Env, before: Object, after: Object, types: Collection[str]) -> None:
+    """Record an Event for each of these conditions of a cluster that has turned bad or has recovered."""
+    for event in health_events(before, after, types):
+        await env.recorder.record(after, event.reason, event.message, kind="Warning" if event.warning else "Normal")
 
 
 async def set_finalizer(env: Env, resource: Object, finalizer: str, *, present: bool) -> None:

@@ -10,6 +10,7 @@ import pytest
 from dev.clients.kubectl import Kubectl
 from matriarch.controller.cluster import gather
 from matriarch.controller.cluster.reconcile import MEANWHILE
+from matriarch.controller.writes import apply_status
 from matriarch.kube.errors import Invalid
 from matriarch.postgres.config.parameters import Finding
 from matriarch.resources import names
@@ -34,6 +35,25 @@ class TestStatus:
         assert {c["observedGeneration"] for c in status["conditions"]} == {1}
         assert status["effective"]["sync"] == {"mode": "quorum", "number": 1, "durability": "required"}
         assert status["endpoints"]["write"] == f"orders-rw.{cluster_world.namespace}.svc"
+
+    async def test_events_mark_a_fault_and_its_end(self, cluster_world: ClusterWorld) -> None:
+        async def events_after_reconcile():
+            await cluster_world.reconcile(2)
+            found = await cluster_world.kube.list("Event", cluster_world.namespace)
+            return sorted((event["reason"], event["type"]) for event in found)
+
+        await cluster_world.create()
+        assert await events_after_reconcile() == []
+        await cluster_world.change(parameters={"work_men": "64MB"})
+        assert await events_after_reconcile() == [("HealthDegraded", "Warning")]
+        await cluster_world.change(parameters=None)
+        assert await events_after_reconcile() == [("HealthDegraded", "Warning"), ("Healthy", "Normal")]
+
+    async def test_recovery_point_without_an_archive_is_the_backup(self, cluster_world: ClusterWorld) -> None:
+        backup = {"coveredUntil": "2026-03-01T02:00:00Z"}
+        await apply_status(cluster_world.env, await cluster_world.create(), {"backup": backup}, manager="backups")
+        await cluster_world.reconcile()
+        assert (await cluster_world.status())["recoverableUntil"] == backup["coveredUntil"]
 
     async def test_the_scale_subresource_finds_the_pods(self, cluster_world: ClusterWorld, kubectl: Kubectl) -> None:
         await cluster_world.create()

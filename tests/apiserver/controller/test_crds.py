@@ -214,7 +214,8 @@ def test_kubectl_get_prints_the_expected_columns(crds: Kubectl, http: Http, name
         http.create(manifest(kind), namespace)
     heads = {kind: crds.run("get", "-n", namespace, kind).splitlines()[0].split("  ") for kind in MODELS}
     titles = {kind: [word.strip() for word in head if word.strip()] for kind, head in heads.items()}
-    assert titles["DatabaseCluster"] == ["NAME", "READY", "STATUS", "PRIMARY", "INSTANCES", "LAST BACKUP", "AGE"]
+    released = ["NAME", "READY", "STATUS", "PRIMARY", "INSTANCES", "LAST BACKUP", "AGE"]
+    assert titles["DatabaseCluster"] == [*released, "RECOVERY POINT"]
     assert titles["Backup"] == ["NAME", "CLUSTER", "STATUS", "FINISHED", "SIZE", "AGE"]
     assert titles["BackupSchedule"] == ["NAME", "READY", "CLUSTER", "CRON", "NEXT", "LAST SUCCESS", "AGE"]
     assert titles["Restore"] == ["NAME", "CLUSTER", "STATUS", "STEP", "PERCENT", "FINISHED", "AGE"]

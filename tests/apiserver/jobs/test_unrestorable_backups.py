@@ -45,6 +45,21 @@ async def test_a_failed_drill_counts_until_one_passes(world: World) -> None:
     assert await rollback_check(world, "deleted") == "warn"
 
 
+async def test_a_failed_drill_withdraws_the_recovery_point_and_records_an_event(world: World) -> None:
+    async def covered_until():
+        await world.reconcile_backups("orders")
+        cluster = await world.kube.get("DatabaseCluster", world.namespace, "orders")
+        return cluster["status"].get("backup", {}).get("coveredUntil")
+
+    _, backup, job = await start_drill(world)
+    assert await covered_until() == backup["status"]["startedAt"]
+    await world.refuse(job, failure("drill", Reason.RESTORE_FAILED, "psql could not load it."))
+    await world.look("BackupSchedule", "hourly")
+    assert await covered_until() is None
+    (event,) = [e for e in await world.kube.list("Event", world.namespace) if e["reason"] == "HealthDegraded"]
+    assert event["message"].startswith("BackupHealthy is False (LastBackupUnrestorable)")
+
+
 async def test_retention_is_informed_of_an_unrestorable_backup_and_its_resource_is_kept(world: World) -> None:
     schedule, backup, job = await start_drill(world, history={"failed": 0})
     (first,) = await world.jobs("retain")

@@ -52,6 +52,20 @@ async def test_a_backup_mounts_the_volume_and_records_nothing_of_postgresql(worl
     assert not {"lsn", "timeline", "postgresVersion"} & set(status)
 
 
+async def test_recovery_point_is_the_start_of_the_newest_backup(world: World, kubectl) -> None:
+    assert "recoverableUntil" not in (await reconcile(world))["status"]
+    await start_backup(world, cluster="notes")
+    backup = await complete(world, "by-hand")
+    await world.reconcile_backups("notes")
+    assert (await reconcile(world))["status"]["recoverableUntil"] == backup["status"]["startedAt"]
+    titles, row = kubectl.run("get", "dbc", "notes", "-n", world.namespace).splitlines()
+    assert row[titles.index("RECOVERY POINT") :].strip()
+
+    changes = world.kube.changes
+    await reconcile(world)
+    assert world.kube.changes == changes
+
+
 @pytest.mark.parametrize("option", [{"method": "physical"}, {"format": "directory"}], ids=str)
 async def test_postgresqls_backup_options_are_refused(world: World, option: Object) -> None:
     await world.make("Backup", "by-hand", {"cluster": "notes", **option})

@@ -167,6 +167,7 @@ class DatabaseCluster(Resource):
             Column("Wanted", ".spec.instances", "integer", 1),
             Column("Version", ".status.postgresVersion", priority=1),
             MESSAGE,
+            Column("Recovery Point", ".status.recoverableUntil", "date"),  # last, because scripts count columns
         ),
     )
     rules: ClassVar[tuple[Rule, ...]] = (*CLUSTER_OBJECT, STORAGE_CLASS, VERSION_IS_NOT_LOWERED)

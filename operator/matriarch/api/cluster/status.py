@@ -265,6 +265,8 @@ class ClusterBackupStatus(Model):
     """The newest complete Backup."""
     last_backup_name: str | None = None
     """Its file name in the store."""
+    covered_until: Time | None = None
+    """When the newest good backup started."""
     last_success_at: Time | None = None
     last_failure_at: Time | None = None
     store: str | None = None
@@ -333,6 +335,8 @@ class RolloutStatus(Model):
     """Start of a running rollout for an operator upgrade."""
     holding_since: Time | None = None
     """First step of a running rollout or scale-down. Backups and Migrations wait for ten minutes at most."""
+    placing_since: Time | None = None
+    """Since when instances wait for those with volumes to get their nodes. They wait for two minutes at most."""
     outdated: bool | None = None
     """Whether any Pod awaits replacement or restart."""
 
@@ -430,6 +434,8 @@ class DatabaseClusterStatus(Status):
     comparison: ComparisonStatus | None = None
     backup: ClusterBackupStatus | None = None
     wal_archive: WalArchiveStatus | None = None
+    recoverable_until: Time | None = None
+    """The time up to which the stores can restore the data: from archived WAL, shipped changes or a backup."""
     recovery_window: RecoveryWindow | None = None
     recovery_gap: RecoveryGap | None = None
     archive_keys: Annotated[list[EncryptionKeyRef], Field(max_length=4, json_schema_extra=LIST_ATOMIC)] | None = None

@@ -115,8 +115,8 @@ async def report(env: Env, context: BackupContext) -> None:
             return
     except NotFound:
         return  # the cluster was deleted meanwhile
-    if any(summary.get(key) != (there.get("backup") or {}).get(key) for key in ("archive", "bases")):
-        # The first backup waits for the instances to archive, and the recovery window for its base.
+    if any(summary.get(key) != (there.get("backup") or {}).get(key) for key in ("archive", "bases", "coveredUntil")):
+        # The first backup waits for the instances to archive, and the recovery window and point for a backup.
         env.enqueue("DatabaseCluster", context.namespace, context.name)
     if tended.has_result:  # the conditions above do not reflect it yet
         env.enqueue(OF_CLUSTER, context.namespace, context.name)
@@ -186,6 +186,7 @@ def _summary(context: BackupContext, keys: store_keys.Keys) -> dict[str, Any]:
     found = {
         "lastBackup": complete["metadata"]["name"] if complete else None,
         "lastBackupName": status.get("backupName"),
+        "coveredUntil": rfc3339(objectives.objective_facts(context).covered_until),
         "lastSuccessAt": rfc3339(success),
         "lastFailureAt": rfc3339(failure),
         "store": (status.get("store") or {}).get("name"),

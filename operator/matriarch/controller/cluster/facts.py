@@ -150,6 +150,7 @@ def claim(obj: Object) -> Claim:
         sqlite=is_sqlite_claim(obj),
         unprovisioned=never_provisioned(obj),
         has_provisioner="volume.kubernetes.io/storage-provisioner" in (metadata.get("annotations") or {}),
+        node=annotations_of(obj).get("volume.kubernetes.io/selected-node", ""),
         storage_class=obj["spec"].get("storageClassName") or "",
         requested_class=(metadata.get("annotations") or {}).get(names.STORAGE_CLASS),
         bound=status.get("phase") == "Bound",
@@ -246,6 +247,7 @@ def agent(answer: Object) -> Agent:
         archive=_archive(answer.get("archive")),
         claim=str(answer.get("claim_uid") or ""),
         closed_by=str(answer.get("closed_by") or ""),
+        crash=str(answer.get("crash") or ""),
     )
 
 
@@ -329,6 +331,7 @@ def parse_saved_state(status: Object) -> SavedState:
         current_generation=rollout.get("currentGeneration", status.get("observedGeneration")),
         updating_since=parse_time(rollout.get("beganAt")),
         holding_since=parse_time(rollout.get("holdingSince")),
+        placing_since=parse_time(rollout.get("placingSince")),
         storage=_storage_state(status["storage"]) if "storage" in status else None,
         placed=frozenset(i["name"] for i in status.get("instanceStatuses") or () if i.get("node")),
         hibernation=Hibernation(hibernation["state"], datetime.fromisoformat(hibernation["since"]))

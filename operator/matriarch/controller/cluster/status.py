@@ -18,8 +18,8 @@ from matriarch.controller.bootstrap.state import unavailable_while_empty
 from matriarch.controller.cluster.architecture import cluster_architecture
 from matriarch.controller.cluster.view import ClusterView
 from matriarch.controller.env import Env
-from matriarch.controller.writes import apply_status
-from matriarch.decide.backup import archive_health, recoverable
+from matriarch.controller.writes import apply_status, record_health_changes
+from matriarch.decide.backup import archive_health, recoverable, recovery_point
 from matriarch.decide.cluster import upgrade
 from matriarch.decide.cluster.actions import Plan
 from matriarch.decide.cluster.assessment import describe
@@ -125,9 +125,11 @@ async def write(resource: Object, status: Object, env: Env, *, if_unchanged: boo
     With `if_unchanged`, raise Conflict if the resource has changed since it was read.
     """
     try:
-        return await apply_status(env, resource, status, if_same="resourceVersion" if if_unchanged else None)
+        written = await apply_status(env, resource, status, if_same="resourceVersion" if if_unchanged else None)
     except NotFound:
         return None
+    await record_health_changes(env, resource, written, OWN_CONDITIONS)
+    return written
 
 
 def desired_status(view: ClusterView, verdict: Verdict, memory: SavedState) -> Object:
@@ -245,8 +247,11 @@ def _continuous_wal(answer: Mapping[str, Any] | None) -> recoverable.ContinuousW
 def _recovery(view: ClusterView, before: Object, continuous: recoverable.ContinuousWal | None) -> Object:
     backup = view.blueprint.cluster.status.backup
     bases = backup.bases.model_dump(by_alias=True) if backup is not None and backup.bases is not None else None
+    window = recoverable.next_window(before.get("recoveryWindow"), bases, continuous)
+    backed_up_until = rfc3339(backup.covered_until) if backup is not None else None
     return {
-        "recoveryWindow": recoverable.next_window(before.get("recoveryWindow"), bases, continuous),
+        "recoverableUntil": recovery_point.latest(backed_up_until, window["until"] if window else None),
+        "recoveryWindow": window,
         "recoveryGap": recoverable.next_gap(before.get("recoveryGap"), bases, continuous, view.now),
     }
 
@@ -378,6 +383,7 @@ def _rollout(facts: ClusterSnapshot, memory: SavedState) -> Object | None:
         "currentGeneration": memory.current_generation,
         "beganAt": rfc3339(memory.updating_since),
         "holdingSince": rfc3339(memory.holding_since),
+        "placingSince": rfc3339(memory.placing_since),
         "outdated": upgrade.unfinished(facts) or None,
     }
     return without_none(found) or None
@@ -411,6 +417,8 @@ def _without_volatile(status: Object) -> Object:
     """Return the status without its volatile values and with its keyed lists sorted, for comparison."""
     found = {k: v for k, v in status.items() if k not in ("reportedAt", "walArchive")}
     found["recoveryWindow"] = status.get("recoveryWindow", {}) | {"until": None}
+    if "recoveryWindow" in status:
+        found.pop("recoverableUntil", None)  # it advances with the window
     instances = [{k: v for k, v in i.items() if k not in _VOLATILE} for i in status.get("instanceStatuses") or ()]
     found["instanceStatuses"] = sorted(instances, key=lambda i: str(i["name"]))
     found["conditions"] = sorted(status.get("conditions") or (), key=lambda c: str(c["type"]))
@@ -419,7 +427,7 @@ def _without_volatile(status: Object) -> Object:
 
 def _moving(status: Object) -> Any:
     moving = {i["name"]: [i.get(k) for k in _VOLATILE] for i in status.get("instanceStatuses") or ()}
-    return moving, status.get("walArchive"), status.get("recoveryWindow")
+    return moving, status.get("walArchive"), status.get("recoveryWindow"), status.get("recoverableUntil")
 
 
 def _is_pod_ready(instance: Instance) -> bool:

@@ -9,6 +9,7 @@ from matriarch.controller.backup.store import address
 from matriarch.controller.cluster.status import own_fields, phase, write
 from matriarch.controller.env import Env
 from matriarch.controller.sqlite.gather import SqliteView
+from matriarch.decide.backup import recovery_point
 from matriarch.decide.cluster.volume_growth import size_text
 from matriarch.decide.conditions import common_status
 from matriarch.decide.objects import parse_time, rfc3339, status_of, without_none
@@ -37,6 +38,8 @@ async def report(view: SqliteView, verdict: Verdict, env: Env) -> None:
 def _without_sizes(status: Object) -> Object:
     found = {key: value for key, value in status.items() if key != "reportedAt"}
     found["sqlite"] = {key: value for key, value in status.get("sqlite", {}).items() if not key.endswith("Bytes")}
+    if status.get("recoverableUntil") == found["sqlite"].get("shipping", {}).get("shippedUntil"):
+        found.pop("recoverableUntil", None)  # it advances with the shipped changes
     found["sqlite"]["shipping"] = {**found["sqlite"].get("shipping", {}), "shippedUntil": None}
     found["conditions"] = sorted(status.get("conditions") or (), key=lambda c: str(c["type"]))
     return found
@@ -56,6 +59,7 @@ def _status(view: SqliteView, verdict: Verdict, now: datetime) -> Object:
         "node": (facts.pod.node if facts.pod is not None else "") or None,
         "address": (facts.pod.ip if facts.pod is not None else "") or None,
     }
+    shipped_until = rfc3339(view.shipping.facts.shipped_until) if view.shipping is not None else None
     status = {
         **common_status(view.resource, phase(verdict), wanted, now),
         "instances": int(facts.pod is not None),
@@ -69,6 +73,7 @@ def _status(view: SqliteView, verdict: Verdict, now: datetime) -> Object:
         "effective": _effective(view),
         "endpoints": {"secret": names.app_secret(b.name)},
         "sqlite": _file(view),
+        "recoverableUntil": recovery_point.of_sqlite(status_of(view.resource), shipped_until),
         "reportedAt": rfc3339(now),
     }
     return without_none(status)

@@ -9,6 +9,7 @@ from matriarch.controller.cluster.status import own_fields, phase, write
 from matriarch.controller.env import Env
 from matriarch.controller.topology.journal import StoredJournal
 from matriarch.controller.topology.view import TopologyView
+from matriarch.decide.backup import recovery_point
 from matriarch.decide.conditions import common_status
 from matriarch.decide.objects import parse_time, rfc3339, status_of, without_none
 from matriarch.decide.topology.members import role_of, serves_clients
@@ -18,7 +19,9 @@ from matriarch.kube.client import Object
 from matriarch.resources import names
 from matriarch.topology.engine import Outcome
 
-_VOLATILE = frozenset({"reportedAt", "lsn", "lagBytes", "lagSeconds", "lagMilliseconds", "clockSkewMilliseconds"})
+_VOLATILE = frozenset(
+    {"reportedAt", "recoverableUntil", "lsn", "lagBytes", "lagSeconds", "lagMilliseconds", "clockSkewMilliseconds"}
+)
 
 
 async def report(view: TopologyView, journal: StoredJournal, outcome: Outcome, env: Env) -> Verdict:
@@ -72,8 +75,14 @@ def _from_members(view: TopologyView, members: tuple[MemberFacts, ...]) -> Objec
     serving = [statuses[m.name] for m in members if serves_clients(m.name, m.state)]
     shown = next((status for status in serving if "primary" in status), first)
     failovers = [status["lastFailoverAt"] for status in statuses.values() if "lastFailoverAt" in status]
+    if view.mode == "sharded":
+        recoverable_until = recovery_point.of_shards(status_of(view.resource))
+    else:
+        writers = [statuses[m.name] for m in members if m.state not in ("Joining", "Removed")]
+        recoverable_until = recovery_point.of_writers(status_of(view.resource), writers)
     return without_none(
         {
+            "recoverableUntil": recoverable_until,
             "instances": sum(status.get("instances", 0) for status in statuses.values()),
             "readyInstances": sum(status.get("readyInstances", 0) for status in statuses.values()),
             "primary": shown.get("primary") if serving else None,

@@ -97,6 +97,7 @@ class Claim:
     sqlite: bool = False  # it belongs to a SQLite cluster
     unprovisioned: bool = False  # it never had a volume, and names no existing volume or snapshot
     has_provisioner: bool = False  # Kubernetes has asked a provisioner for its volume
+    node: str = ""  # the node for which its volume was provisioned, if known
     storage_class: str = ""
     requested_class: str | None = None  # the spec's class when it was created, "" for the default; None if unknown
 
@@ -202,6 +203,7 @@ class Agent:
     archive: Archive | None = None
     claim: str = ""  # UID of the PVC that its Pod was created with
     closed_by: str = ""  # what it has disconnected all clients for
+    crash: str = ""  # how PostgreSQL ended as primary; a key of `failover_cause.DESCRIPTIONS`
 
 
 @dataclass(frozen=True, slots=True)
@@ -279,6 +281,7 @@ class SavedState:
     current_generation: int | None = None  # the last spec generation at which every Pod was up to date
     updating_since: datetime | None = None  # set while Pods are replaced for an operator upgrade
     holding_since: datetime | None = None  # set while other operations wait for a rollout or scale-down
+    placing_since: datetime | None = None  # set while instances wait for others to get their nodes
     placed: frozenset[str] = frozenset()  # instances whose Pods had a node at the last reconcile
     hibernation: Hibernation | None = None
     storage: StorageState | None = None

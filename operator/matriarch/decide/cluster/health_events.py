@@ -1,0 +1,108 @@
+"""Choose the Events that mark when a health condition of a cluster turns bad, and when it recovers. Pure.
+
+A condition shows only the present, and most of them do not affect `Ready`. The Events follow from the status before and
+after a write, so a restart of the operator repeats none.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from typing import Any
+
+from matriarch.decide.cluster.actions import Announce
+from matriarch.decide.objects import Manifest, condition_of
+
+StoredCondition = Mapping[str, Any]  # empty if the condition is absent
+
+# WritersConsistent, PredecessorFound and WritesNotRestored have Events of their own.
+_BAD_STATUS = {
+    "ArchivingWal": "False",
+    "Autoscaling": "False",
+    "Available": "False",
+    "BackupHealthy": "False",
+    "BackupKeysPresent": "False",
+    "CacheAvailable": "False",
+    "FollowsSource": "False",
+    "ImportHealthy": "False",
+    "InstancesSpread": "False",
+    "InstanceWarnings": "True",
+    "Maintained": "False",
+    "ObjectivesMet": "False",
+    "OwnCertificate": "False",
+    "PoolerAvailable": "False",
+    "PossibleLoss": "True",
+    "PrimarySlow": "True",
+    "ReplicasHealthy": "False",
+    "Shipping": "False",
+    "Stalled": "True",
+    "StoreIntact": "False",
+    "SyncDegraded": "True",
+    "TablesProtected": "False",
+    "VolumePressure": "True",
+    "VolumesExpanded": "False",
+    "WalContinuous": "False",
+    "WalExpiry": "False",
+}
+_BAD_WHILE_STARTING = frozenset({"Available", "CacheAvailable", "FollowsSource", "PoolerAvailable", "SyncDegraded"})
+_REQUESTED = frozenset(
+    {
+        "Creating",
+        "Demoting",
+        "Distributing",
+        "ExpansionPending",
+        "Hibernated",
+        "Hibernating",
+        "NoBackup",
+        "NotConfigured",
+        "NotEnabled",
+        "Promoting",
+        "ReplicaCluster",
+        "Restoring",
+        "SearchingStore",
+        "StartingRestored",
+        "SwitchingOver",
+        "Upgrading",
+        "Waking",
+    }
+)
+"""Reasons that result from what the user asked for, and are not faults."""
+
+
+def health_events(before: Manifest, after: Manifest, types: Iterable[str]) -> list[Announce]:
+    """Return the Events for the changes to these types of condition between two versions of a cluster."""
+    is_stopped = bool(condition_of(after, "Hibernated"))  # its conditions are removed without having recovered
+    events = []
+    for kind in sorted(_BAD_STATUS.keys() & types):
+        old = condition_of(before, kind)
+        new = condition_of(after, kind)
+        if _has_degraded(old, new):
+            events.append(Announce("HealthDegraded", _describe(new), warning=True))
+        elif _is_good(new) and (_is_bad(old) or old.get("status") == "Unknown"):  # a fault can end by way of Unknown
+            events.append(Announce("Healthy", _describe(new)))
+        elif _is_bad(old) and not new and not is_stopped:
+            events.append(Announce("Healthy", f"{kind} ({old['reason']}) is no longer reported."))
+    return events
+
+
+def _has_degraded(old: StoredCondition, new: StoredCondition) -> bool:
+    if not _is_bad(new):
+        return False
+    if new["type"] in _BAD_WHILE_STARTING:
+        return bool(old) and not _is_bad(old)
+    return not _is_bad(old) or old["reason"] != new["reason"]
+
+
+def _is_bad(condition: StoredCondition) -> bool:
+    if not condition or condition["reason"] in _REQUESTED:
+        return False
+    if (condition["type"], condition["reason"]) == ("Shipping", "Starting"):
+        return False
+    return bool(condition["status"] == _BAD_STATUS[condition["type"]])
+
+
+def _is_good(condition: StoredCondition) -> bool:
+    return bool(condition) and condition["status"] not in ("Unknown", _BAD_STATUS[condition["type"]])
+
+
+def _describe(condition: StoredCondition) -> str:
+    return f"{condition['type']} is {condition['status']} ({condition['reason']}): {condition.get('message', '')}"
