@@ -92,7 +92,7 @@ class NotePolicy:
 
 @dataclass(frozen=True, slots=True)
 class MoveBootstrap:
-    """Choose another bootstrap instance at epoch 0, because the spec no longer includes the previous one."""
+    """Choose another bootstrap instance at epoch 0, because the previous one left the spec or gets no node."""
 
     instance: str
 
@@ -160,7 +160,7 @@ class DeleteClaim:
 
 @dataclass(frozen=True, slots=True)
 class DiscardClaim:
-    """Delete a PVC that never got a volume, so that it is created again with the corrected storage class."""
+    """Delete a PVC that holds no data, so that it is created again with another storage class or on another node."""
 
     instance: str
     uid: str

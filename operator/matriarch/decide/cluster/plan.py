@@ -4,7 +4,8 @@ Other code relies on these rules:
 - Nothing is initialized while there is any evidence of earlier data. The Lease is created before any volume, never
   after.
 - No incarnation that the Lease names is deleted. An instance is deleted only after the Lease marks it as leaving.
-- All Pods are created at once, and the agents work out their order among themselves.
+- A Pod waits only for others to get their nodes (`decide/cluster/scheduling_order.py`). The agents work out the order
+  in which they start.
 - A plan has at most one step that takes a working instance away, and none while another is in progress. See
   `decide/cluster/disruption.py`.
 """
@@ -18,8 +19,10 @@ from datetime import datetime, timedelta
 from matriarch.decide.cluster import (
     hibernation,
     name_conflicts,
+    placement_conflict,
     planned_steps,
     rollout,
+    scheduling_order,
     storage_class,
     switchover,
     takeover_request,
@@ -105,7 +108,7 @@ def _decide(facts: ClusterSnapshot, now: datetime) -> Plan:
 def _steps(facts: ClusterSnapshot, now: datetime) -> Plan:
     if facts.lease_problem or _lease_is_missing(facts) or is_behind(facts.lease, facts.instances):
         return _without_lease(facts, now)
-    memory = switchover.update_saved_state(facts, now)
+    memory = replace(switchover.update_saved_state(facts, now), placing_since=None)  # `_placed` sets it again
     if not facts.refusals:
         memory = replace(memory, storage=volume_replacement.record_edit(memory.storage, facts.desired))
     news = switchover.change_events(facts.memory, memory)
@@ -123,19 +126,27 @@ def _steps(facts: ClusterSnapshot, now: datetime) -> Plan:
         actions.append(CreateLease(bootstrap(facts.desired), facts.desired.replica, facts.desired.restore))
     elif facts.lease.epoch == 0 and facts.lease.bootstrap not in facts.desired.instances:
         actions.append(MoveBootstrap(bootstrap(facts.desired)))
+    else:
+        actions += scheduling_order.move_bootstrap(facts, now)
     if discarded := _discard_wrong_class(facts):
         verdict = Verdict.working("Creating", "Recreating the PVCs with the corrected storage class.")
         return Plan((*actions, *discarded), verdict, memory, SOON)
     if facts.held:
         return _held(facts, memory, actions)
     if facts.lease is not None and facts.lease.replacing:
-        return _restored(facts, facts.lease, memory, [*actions, *rollout.replace_broken_pods(facts, now)])
+        actions += rollout.replace_broken_pods(facts, now)
+        return _placed(_restored(facts, facts.lease, memory, actions), facts, now)
     if not facts.desired.hibernate:
-        return hibernation.wake(_running(facts, memory, actions, now), facts, now)
+        return _placed(hibernation.wake(_running(facts, memory, actions, now), facts, now), facts, now)
     if waits_for := hibernation.obstacle(facts, memory, now):
-        plan = hibernation.wake(_running(facts, memory, actions, now), facts, now)
+        plan = _placed(hibernation.wake(_running(facts, memory, actions, now), facts, now), facts, now)
         return replace(plan, verdict=hibernation.postpone(plan.verdict, waits_for))
     return hibernation.stop(facts, memory, actions, now)
+
+
+def _placed(plan: Plan, facts: ClusterSnapshot, now: datetime) -> Plan:
+    """Amend a plan that starts instances, so that none of them keeps another from its volume."""
+    return scheduling_order.place_in_order(placement_conflict.resolve(plan, facts, now), facts, now)
 
 
 def _discard_wrong_class(facts: ClusterSnapshot) -> list[Action]:
@@ -310,7 +321,8 @@ def _without_lease(facts: ClusterSnapshot, now: datetime) -> Plan:
     standing = Readiness.STALLED if since >= STARTING_FOR else Readiness.WORKING
     pods = [CreatePod(i.name) for i in claims if i.pod is None and i.claim is not None and not i.claim.terminating]
     steps = () if facts.refusals or facts.certificates.broken else (*_children(facts), *pods)
-    return Plan(tuple(steps), Verdict(standing, reason, message), facts.memory, SOON)
+    plan = Plan(tuple(steps), Verdict(standing, reason, message), replace(facts.memory, placing_since=None), SOON)
+    return scheduling_order.place_in_order(plan, facts, now)
 
 
 def _data_gone(facts: ClusterSnapshot) -> Verdict | None:

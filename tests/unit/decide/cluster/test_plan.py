@@ -60,7 +60,7 @@ def test_restore_into_a_new_cluster_creates_a_volume_but_no_pod() -> None:
     assert w.reconcile().actions == ()
     assert w.lease is not None
     w.lease = mark_restored(w.lease, "r1")
-    assert [a for a in w.reconcile().actions if isinstance(a, CreatePod)] == [CreatePod(n) for n in names(3)]
+    assert [a for a in w.reconcile().actions if isinstance(a, CreatePod)] == [CreatePod("orders-1")]
 
 
 def test_in_place_restore_stops_the_primary_first_and_starts_no_pod() -> None:
