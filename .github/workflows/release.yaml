@@ -57,7 +57,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        image: [operator, postgres, postgres-18]
+        image: [operator, postgres, postgres-18, cli]
         arch: [amd64, arm64]
     runs-on: ${{ matrix.arch == 'arm64' && 'ubuntu-24.04-arm' || 'ubuntu-24.04' }}
     timeout-minutes: 45
@@ -109,7 +109,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        image: [operator, postgres, postgres-18]
+        image: [operator, postgres, postgres-18, cli]
     runs-on: ubuntu-24.04
     timeout-minutes: 15
     permissions:

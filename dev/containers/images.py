@@ -1,7 +1,7 @@
 """Builds the images `localhost/matriarch/{postgres,operator}` and keeps them as archives that nodes can import.
 
     python -m dev.images build            build what is missing; prints names and archives as JSON
-    python -m dev.images build postgres-18   an image that is built only when it is named
+    python -m dev.images build postgres-18   an image that is built only when it is named; so is cli
     python -m dev.images build --env      the same as lines for a shell
     python -m dev.images build --packages "a b"      add Debian packages to the PostgreSQL images
     python -m dev.images build --package-source pgdg   take PostgreSQL from its project's apt repository
@@ -95,12 +95,26 @@ class Recipe:
         """
         copy = replace(self, root=root)
         copy.requirements.parent.mkdir(parents=True, exist_ok=True)
-        shutil.copy2(self.requirements, copy.requirements)
-        shutil.copytree(self.folder, copy.folder)
-        if self.parent and copy.parent:
-            shutil.copytree(self.parent.folder, copy.parent.folder)
+        recipe: Recipe | None = self
+        while recipe is not None:
+            shutil.copy2(recipe.requirements, copy.requirements.parent)
+            shutil.copytree(recipe.folder, replace(recipe, root=root).folder)
+            recipe = recipe.parent
         shutil.copytree(self.package, copy.package, ignore=shutil.ignore_patterns("__pycache__"))
         return copy
+
+
+@dataclass(frozen=True, slots=True)
+class CommandRecipe(Recipe):
+    """The image of the command. It adds a lock of its own to a PostgreSQL image, whatever the package source is."""
+
+    @property
+    def parent(self) -> Recipe:
+        return replace((RECIPES | ON_DEMAND)[self.parent_name], root=self.root)
+
+    @property
+    def requirements(self) -> Path:
+        return self.root / "requirements" / f"{self.name}.txt"
 
 
 @dataclass(frozen=True, slots=True)
@@ -120,6 +134,11 @@ ON_DEMAND = {"postgres-18": Recipe("postgres-18", PROJECT, parent_name="postgres
 def postgres_recipe(version: str) -> Recipe:
     """Return the recipe of the image for a PostgreSQL major version."""
     return RECIPES["postgres"] if version == "17" else ON_DEMAND[f"postgres-{version}"]
+
+
+def command_recipe(version: str = "18") -> Recipe:
+    """Return the recipe of the command's image, with PostgreSQL's programs up to this major version."""
+    return CommandRecipe("cli", PROJECT, parent_name=postgres_recipe(version).name)
 
 
 def digest(parts: Iterable[tuple[str, bytes]]) -> str:
@@ -224,6 +243,8 @@ def _image_for_package(name: str) -> str:
 
 
 def _build_arguments(recipe: Recipe) -> dict[str, str]:
+    if isinstance(recipe, CommandRecipe):  # All options apply to its parent.
+        return {}
     installs_for = {recipe.name, recipe.folder.name}
     arguments = {
         "REFRESH": last_refresh(),
@@ -486,7 +507,7 @@ def _prune(recipe: Recipe, keep: Image) -> None:
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     verbs = parser.add_subparsers(dest="verb", required=True)
-    recipes = RECIPES | ON_DEMAND
+    recipes = RECIPES | ON_DEMAND | {"cli": command_recipe()}
     for verb in ("build", "names"):
         sub = verbs.add_parser(verb)
         sub.add_argument("image", nargs="*", choices=[*recipes, "all", []], help="default: postgres and operator")
@@ -503,7 +524,7 @@ def main() -> None:
     try:
         _build_arguments(RECIPES["postgres"])  # Bad options are refused before a refresh is recorded.
         requested_platform()
-        chosen = list(recipes) if "all" in args.image else args.image or list(RECIPES)
+        chosen = [*RECIPES, *ON_DEMAND] if "all" in args.image else args.image or list(RECIPES)
         images = {n: build(recipes[n]) if args.verb == "build" else archived(image_name(recipes[n])) for n in chosen}
     except DevError as e:
         sys.exit(f"images: {e}")

@@ -15,10 +15,20 @@ from matriarch import __version__
 
 SCRIPT = PROJECT / "images" / "start-check.sh"
 MAJOR_VERSIONS = {"operator": (), "postgres": ("17",), "postgres-18": ("17", "18")}
+# The servers of the command's image are those of its parent. It must also run one through the command.
+_COMMAND_SCRIPT = """
+set -eu
+matriarch --version | grep -F "$1"
+cd "$(mktemp -d)"
+echo 'CREATE TABLE item (id integer)' > 1_item.sql
+matriarch migrate check --empty postgresql --tool sql --migrations . < /dev/null
+"""
 
 
 def check(kind: str, image: str, version: str = __version__) -> str:
     """Return the versions that a local image reports. Raises DevError if it does not start."""
+    if kind == "cli":
+        return run_script(image, _COMMAND_SCRIPT, version)
     return run_script(image, SCRIPT.read_text(), version, *MAJOR_VERSIONS[kind])
 
 
@@ -44,7 +54,7 @@ def run_script(image: str, script: str, *arguments: str) -> str:
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("kind", choices=MAJOR_VERSIONS)
+    parser.add_argument("kind", choices=[*MAJOR_VERSIONS, "cli"])
     parser.add_argument("image", help="the image's name in Docker or buildah")
     options = parser.parse_args()
     try:

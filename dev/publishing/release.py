@@ -51,6 +51,11 @@ class Release:
     def reference(self, name: str) -> str:
         return f"{self.registry}/{name}:{self.version}"
 
+    def recipe(self, name: str) -> images.Recipe:
+        if name == "cli" and POSTGRES_IMAGES["18"] not in self.images:
+            return images.command_recipe("17")
+        return release_images.RECIPES[name]
+
     @property
     def helm_options(self) -> list[str]:
         return ["--plain-http"] if self.plain_http else []
@@ -112,7 +117,7 @@ def _build_images(release: Release, *, strict: bool) -> dict[str, images.Image]:
             say(f"WARNING: building for this machine's platform, because that of the nodes is unknown: {error}")
     built = {}
     for name in release.images:
-        built[name] = release_images.build(name, strict=strict)
+        built[name] = release_images.build(release.recipe(name), strict=strict)
         if len(built) == 1:  # The user can still interrupt the run before it pushes anything.
             _report_platform(built[name])
     return built
@@ -197,6 +202,7 @@ def main() -> None:
     print("Install it with one of:")
     print(f"  helm install {RELEASE} {chart} -n {NAMESPACE} --create-namespace --wait", *release.helm_options)
     print(f"  kubectl apply --server-side -f {args.out / 'install.yaml'}")
+    print(f"Without Kubernetes: docker run --rm {release.reference('cli')} --help")
 
 
 if __name__ == "__main__":

@@ -17,12 +17,13 @@ import sys
 from dev.containers import images, start_check
 from dev.host import DevError, run, say
 
-RECIPES = images.RECIPES | images.ON_DEMAND
+RECIPES = images.RECIPES | images.ON_DEMAND | {"cli": images.command_recipe()}
 
 
-def build(name: str, *, strict: bool) -> images.Image:
+def build(recipe: images.Recipe, *, strict: bool) -> images.Image:
     """Build an image and check that it starts. With `strict`, a package below its minimum version is an error."""
-    image = images.build(RECIPES[name])
+    name = recipe.name
+    image = images.build(recipe)
     say(f"checking that {image.name} starts")
     start_check.check(name, image.name)
     if outdated := start_check.outdated(image.name):
@@ -75,7 +76,7 @@ def main() -> None:
     parser.add_argument("target", help="the image's name and tag in the registry")
     options = parser.parse_args()
     try:
-        push(build(options.image, strict=True), options.target)
+        push(build(RECIPES[options.image], strict=True), options.target)
         print(pinned(options.target))
     except DevError as error:
         sys.exit(f"release: {error}")

@@ -175,10 +175,20 @@ def test_pushed_indexes_are_pinned_and_18_can_be_left_out(host, dist, tmp_path):
     assert in_chart(*chart(host, planned.version)) == expected
 
 
+@pytest.mark.parametrize("source", ["debian", "pgdg"])
+@pytest.mark.parametrize(("postgres_18", "parent"), [(True, "postgres-18"), (False, "postgres")])
+def test_the_command_is_built_on_the_newest_postgresql_image(source, postgres_18, parent, tmp_path, monkeypatch):
+    monkeypatch.setenv("MATRIARCH_PACKAGE_SOURCE", source)
+    planned = release.plan("example.com", postgres_18=postgres_18)
+    context = planned.recipe("cli").copied_to(tmp_path)
+    assert context.containerfile == tmp_path / "images/cli/Containerfile"
+    assert images.runtime_tag(context.parent, "base") == images.runtime_tag(planned.recipe(parent), "base")
+
+
 def test_a_release_is_not_overwritten(host, dist, tmp_path):
     with pytest.raises(DevError, match="REBUILD"):
         release.publish(release.plan(f"{host}/team"), tmp_path)
-    assert in_registry(host) == set((dist / "images.txt").read_text().split())
+    assert in_registry(host) | in_registry(host, names=["cli"]) == set((dist / "images.txt").read_text().split())
 
 
 def test_a_strict_release_pushes_nothing_if_one_image_is_outdated(host, tmp_path):

@@ -62,7 +62,7 @@ def manual_command(section: str, release: str) -> str:
 def test_the_quickstart_passes_after_helm_install_and_after_kubectl_apply(
     release: str, shell: Callable[[str], str], kubectl: Kubectl, nodes: Nodes
 ) -> None:
-    pins = set(shell("tar -xzf dist/samples.tar.gz; cat dist/images.txt").split())
+    pins = set(shell("tar -xzf dist/samples.tar.gz; grep -v /cli: dist/images.txt").split())
 
     def quickstart(namespace: str) -> None:
         shell(f"kubectl create namespace {namespace}; kubectl config set-context --current --namespace {namespace}")

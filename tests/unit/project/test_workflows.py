@@ -10,6 +10,7 @@ import pytest
 import yaml
 
 from dev.host import PROJECT
+from dev.publishing.release_images import RECIPES
 from dev.testing.areas import CORE, load_areas
 
 WEEK_SECONDS = 7 * 24 * 3600
@@ -71,6 +72,11 @@ def test_a_release_waits_for_the_same_core_tests():
     assert CORE in json.loads(jobs["test"]["with"]["areas"])
     assert "test" in jobs["images"]["needs"]
     assert "images" in jobs["publish"]["needs"]
+
+
+@pytest.mark.parametrize("job", ["images", "sign"])
+def test_a_release_builds_and_signs_every_image(job):
+    assert set(workflow("release")["jobs"][job]["strategy"]["matrix"]["image"]) == set(RECIPES)
 
 
 def test_the_demo_requires_kind():
