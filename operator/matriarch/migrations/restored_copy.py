@@ -17,7 +17,7 @@ from urllib.parse import quote, urlencode
 import asyncpg
 
 from matriarch.backup.postgresql.drill.server import TemporaryServer, temporary_folder, temporary_server
-from matriarch.backup.postgresql.installed_tools import require_tool
+from matriarch.backup.postgresql.installed_tools import require_temporary_server, require_tool
 from matriarch.backup.postgresql.load.naming import BUILT_IN, restored_extensions
 from matriarch.backup.postgresql.load.request import RestoreRequest
 from matriarch.backup.postgresql.load.restore import restore
@@ -26,6 +26,7 @@ from matriarch.backup.postgresql.recovery.settings import settings as recovery_s
 from matriarch.backup.sqlite.restore import unpack_checked
 from matriarch.common import pki
 from matriarch.common.cancellation import StopFlag, in_thread
+from matriarch.common.database_url import is_sqlite_url
 from matriarch.common.errors import Refused
 from matriarch.common.progress import ProgressTracker
 from matriarch.common.reasons import Reason
@@ -103,6 +104,16 @@ class Copy:
     url: str = field(repr=False)
     original_url: str | None = None  # a clone that stays unchanged, from which the comparison reads the earlier rows
     superuser: Server | None = None  # None for SQLite
+
+
+async def require_programs_for(url: str) -> None:
+    """Raise Refused (VersionUnsupported) if this machine cannot run a copy, before time is spent on a backup."""
+    if is_sqlite_url(url):
+        return
+    server = Server.from_url(url)
+    async with server.session(server.database or "postgres", name="matriarch rehearsal") as session:
+        major = session.get_server_version().major
+    await asyncio.to_thread(require_temporary_server, major)
 
 
 @contextlib.asynccontextmanager

@@ -165,6 +165,10 @@ def deploy(
     async def back_up_and_rehearse(source: MigrationSource) -> tuple[str, ...]:
         if backup is None:
             return ()
+        if rehearse:
+            from matriarch.migrations.restored_copy import require_programs_for
+
+            await require_programs_for(target.url)
         name = await display.back_up(backup, target.url)
         if rehearse:
             from matriarch.migrations.rehearsal import check_rehearsal

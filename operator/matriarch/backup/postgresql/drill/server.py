@@ -276,18 +276,18 @@ async def temporary_server(parent: Path | None = None, *, data: Path | None = No
 @contextlib.asynccontextmanager
 async def temporary_folder(parent: Path | None) -> AsyncIterator[Path]:
     """Yield a private directory in `parent`, or else in TMPDIR, and delete it on exit."""
-    folder = _create_folder(parent)  # Not in a thread, because a cancellation during the call would leak it.
+    folder = create_folder(parent)  # Not in a thread, because a cancellation during the call would leak it.
     try:
         yield folder
     finally:
         await in_thread(lambda: remove_folder(folder))
 
 
-def _create_folder(parent: Path | None) -> Path:
+def create_folder(parent: Path | None, prefix: str = "drill-") -> Path:
     try:
         if parent is not None:
             parent.mkdir(mode=0o700, parents=True, exist_ok=True)
-        return Path(tempfile.mkdtemp(prefix="drill-", dir=parent)).absolute()
+        return Path(tempfile.mkdtemp(prefix=prefix, dir=parent)).absolute()
     except OSError as error:
         raise Refused(
             f"Cannot create {error.filename}: {error.strerror}. Choose another scratch directory.",

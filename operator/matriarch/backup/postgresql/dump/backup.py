@@ -24,10 +24,10 @@ from matriarch.backup.postgresql.databases import (
 )
 from matriarch.backup.postgresql.dump import directory_objects
 from matriarch.backup.postgresql.dump.database import dump_database, translate_errors
+from matriarch.backup.postgresql.installed_tools import require_tool
 from matriarch.backup.postgresql.logical.roles import RolesText, dump_roles
 from matriarch.backup.postgresql.origin import origin_of
 from matriarch.backup.postgresql.owner.backup import require_readable
-from matriarch.backup.postgresql.subprocesses import find_tool, tool_version
 from matriarch.common.cancellation import StopFlag, in_thread
 from matriarch.common.errors import MatriarchError, Refused, Unavailable
 from matriarch.common.progress import ProgressTracker
@@ -89,7 +89,6 @@ async def backup(request: BackupRequest) -> tuple[OpenedManifest, tuple[str, ...
     name = _name(task)
     if task.name is not None and (done := await asyncio.to_thread(_finished, request, name)) is not None:
         return done, done.body.warnings
-    find_tool("pg_dump")
     try:
         opened = await _try(request, name, request.prefer)
     except Unavailable as error:
@@ -191,13 +190,7 @@ async def _check_source(request: BackupRequest, prefer: Prefer) -> _DumpSource:
                 roles = await dump_roles(session)
     finally:
         await session.close(timeout=5)
-    version = await asyncio.to_thread(tool_version, "pg_dump", facts.major)
-    if version[0] < facts.major:
-        raise Refused(
-            f"pg_dump is version {version[0]}, but the server runs {facts.version}; install client tools of "
-            "the server's version.",
-            reason=Reason.VERSION_UNSUPPORTED,
-        )
+    version = await asyncio.to_thread(require_tool, "pg_dump", facts.major)
     return _DumpSource(server, facts, known, roles, version, lacks)
 
 
