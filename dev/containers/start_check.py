@@ -38,16 +38,17 @@ def outdated(image: str) -> list[str]:
     return [line.removeprefix("WARNING: ") for line in report.splitlines()]
 
 
-def run_script(image: str, script: str, *arguments: str) -> str:
+def run_script(image: str, script: str, *arguments: str, user: str = "") -> str:
     """Run a shell script in a local image, and return its output."""
     arguments = ("-s", *arguments)
+    as_user = ("--user", user) if user else ()
     if images.engine() == "docker":
-        as_in_a_pod = ("--read-only", "--tmpfs", "/tmp", "--cap-drop", "ALL")
+        as_in_a_pod = ("--read-only", "--tmpfs", "/tmp", "--tmpfs", "/backups", "--cap-drop", "ALL")
         docker = ("docker", "run", "--rm", "--interactive", "--pull", "never", "--network", "none", *as_in_a_pod)
-        return run(*docker, "--entrypoint", "sh", image, *arguments, stdin=script)
+        return run(*docker, *as_user, "--entrypoint", "sh", image, *arguments, stdin=script)
     container = run("buildah", "from", "--pull-never", image).strip()
     try:
-        return run("buildah", "run", "--isolation", "chroot", container, "--", "sh", *arguments, stdin=script)
+        return run("buildah", "run", "--isolation", "chroot", *as_user, container, "--", "sh", *arguments, stdin=script)
     finally:
         succeeds("buildah", "rm", container)
 
