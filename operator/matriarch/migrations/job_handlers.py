@@ -189,6 +189,8 @@ async def run_rehearsal(job: Job, task: RehearseTask) -> Result:
         tracker=job.tracker,
         stop=job.stop,
     ) as copy:
+        for warning in job.tracker.warnings:
+            log.warning("%s", warning)
         if source is None:
             run_tool = partial(command_tool.run, copy.url, options)
             rehearsal = await command_tool.rehearse(copy, options.image, run_tool, scratch)
