@@ -2,27 +2,33 @@
 
 The archiver knows only what it has uploaded itself. Whether that continues the WAL of earlier primaries shows only in
 the store, so the archive is listed once per timeline, and then from the last known segment after each upload.
+
+The first listing goes backwards in batches. However old the archive is, the recoverable time then advances again as
+soon as the listing reaches the newest backup.
 """
 
 from __future__ import annotations
 
 import asyncio
 import logging
+import time
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
+from itertools import takewhile
 
 from matriarch.backup.postgresql.wal_archive.names import ENCRYPTED, PLAIN, parse
 from matriarch.backup.postgresql.wal_archive.report import ArchiverReport
 from matriarch.backup.postgresql.wal_archive.wal_directory import WalDirectory
 from matriarch.decide.backup.recoverable import ContinuousWal
 from matriarch.decide.restore.recovery_window import timeline_at
-from matriarch.postgres.lsn import SEGMENT_SIZE, segment_name
+from matriarch.postgres.lsn import SEGMENT_SIZE, segment_name, segment_start
 from matriarch.postgres.timeline import Switch
 from matriarch.repository.stores.base import Store
 
 log = logging.getLogger(__name__)
 
 POLL_SECONDS = 2.0
+BATCH = 1990  # earlier segments for each poll, which fit into two pages of a listing
 MAX_SWITCHES = 200  # in a report; a backup from before them is replaced
 
 
@@ -36,15 +42,17 @@ class _Run:
 
 
 class ArchiveScan:
-    """The runs of stored segments along one timeline history. All calls block."""
+    """The newest run of stored segments along one timeline history. All calls block."""
 
-    def __init__(self, store: Store, place: str, history: tuple[Switch, ...]) -> None:
+    def __init__(self, store: Store, place: str, history: tuple[Switch, ...], newest_lsn: int = 0) -> None:
         self._store = store
         self._place = place
         self.history = history
         first = history[0].parent if history else 1
         self._begins = [(first, 0), *((switch.timeline, switch.lsn // SEGMENT_SIZE) for switch in history)]
-        self._runs: list[_Run] = []
+        self._first = newest_lsn // SEGMENT_SIZE - BATCH
+        self._run: _Run | None = None
+        self.has_more = False  # The run may start earlier than is known so far.
 
     def advance(self, pending: Mapping[str, float], complete_until: float | None) -> ContinuousWal | None:
         """List the new segments, and return the newest run. Both arguments must be from before the call.
@@ -52,30 +60,42 @@ class ArchiveScan:
         Uploads finish out of order, so the scan stops at a missing segment that is in `pending`, which maps
         the files that wait for archiving to the time of their last write.
         """
-        runs = self._runs
-        while runs and self._is_stored(runs[-1].start - 1):  # the gap was filled
-            runs.pop()
-        for number, stored_at in self._stored_from(runs[-1].end if runs else 0):
-            if runs and number <= runs[-1].end:
-                runs[-1].end = number + 1
-            elif runs and (written := pending.get(self._name(runs[-1].end))) is not None:
+        self.has_more = False  # so that a failure is not retried at every poll
+        run = self._run
+        for number, stored_at in self._stored_from(run.end if run else self._first):
+            if run and number <= run.end:
+                run.end = number + 1
+            elif run and (written := pending.get(self._name(run.end))) is not None:
                 if complete_until is not None and written <= complete_until:  # PostgreSQL offered it out of order
                     complete_until = None
                 break
             else:
-                runs.append(_Run(number, number + 1, stored_at))
-        if not runs:
+                run = self._run = _Run(number, number + 1, stored_at)
+        if run is None:
             return None
+        self.has_more = self._extend_backwards(run)
         return ContinuousWal(
             place=self._place,
             timeline=self._begins[-1][0],
             forks=tuple((switch.parent, switch.lsn) for switch in self.history[-MAX_SWITCHES:]),
-            start=runs[-1].start * SEGMENT_SIZE,
-            end=runs[-1].end * SEGMENT_SIZE,
-            missing=self._name(runs[-1].start - 1),
-            started_at=runs[-1].stored_at,
+            start=run.start * SEGMENT_SIZE,
+            end=run.end * SEGMENT_SIZE,
+            missing=self._name(run.start - 1),
+            # The controller reports no gap before a run that has only just started.
+            started_at=time.time() if self.has_more else run.stored_at,
             until=complete_until,
         )
+
+    def _extend_backwards(self, run: _Run) -> bool:
+        """Add a batch of earlier segments, such as those behind a filled gap. Return whether there may be more."""
+        if not self._is_stored(run.start - 1):
+            return False
+        first = run.start - BATCH
+        earlier = dict(takewhile(lambda stored: stored[0] < run.start, self._stored_from(first)))
+        while run.start - 1 in earlier:
+            run.start -= 1
+            run.stored_at = earlier[run.start]
+        return run.start == first
 
     def _name(self, number: int) -> str:
         number = max(number, 0)
@@ -116,7 +136,9 @@ class ContinuityWatch:
             report = read_report()
             if not report.leads or not report.last_name:
                 self.latest = scanned = None
-            elif (progress := (report.stored, report.complete_until)) != scanned:
+                continue
+            progress = (report.stored, report.complete_until)
+            if progress != scanned or (self._scan is not None and self._scan.has_more):
                 scanned = progress
                 try:
                     self.latest = await asyncio.to_thread(self._advance, report)
@@ -129,6 +151,7 @@ class ContinuityWatch:
         if self._store is None or (timeline > 1 and not history):
             return None
         if (scan := self._scan) is None or scan.history != history:
-            scan = self._scan = ArchiveScan(self._store, self._store.address + self._suffix, history)
+            place = self._store.address + self._suffix
+            scan = self._scan = ArchiveScan(self._store, place, history, segment_start(report.last_name))
         files = ((name.text, self._folder.identify(name)) for name in self._folder.ready())
         return scan.advance({name: file.changed_ns / 1e9 for name, file in files if file}, report.complete_until)

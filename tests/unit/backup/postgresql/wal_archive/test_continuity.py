@@ -1,9 +1,11 @@
 """The recovery window of a running cluster, from the primary's listing of the archive to the status."""
 
+from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 
 import pytest
 
+from matriarch.backup.postgresql.wal_archive import continuity
 from matriarch.backup.postgresql.wal_archive.continuity import ArchiveScan
 from matriarch.common.jsonclass import decode, encode
 from matriarch.decide.backup.recoverable import ContinuousWal, next_gap, next_window, recovery_windows
@@ -57,6 +59,23 @@ def test_the_window_grows_only_along_unbroken_wal(segments, history, known, wind
     assert recovery_windows(status) == ([tuple(map(minute, window))] if window else [])
     assert next_gap(None, known, wal, datetime.now(UTC)) is None
     assert bool(next_gap(None, known, wal, datetime.now(UTC) + timedelta(minutes=2))) == has_gap
+
+
+@pytest.mark.parametrize("newest", [100, 400])
+def test_an_old_archive_is_listed_backwards_without_a_false_gap(monkeypatch, newest):
+    monkeypatch.setattr(continuity, "BATCH", 10)
+    store = archive(MemoryStore(), " ".join(f"1:{number}" for number in range(2, newest + 1) if number != 7))
+    entries = store.list
+    long_ago = datetime(2020, 1, 1, tzinfo=UTC)
+    store.list = lambda folder, after: (replace(entry, modified=long_ago) for entry in entries(folder, after=after))
+    scan = ArchiveScan(store, "here", (), newest * SEGMENT_SIZE)
+
+    wal = scan.advance({}, 540.0)
+    assert (wal.end - wal.start) // SEGMENT_SIZE == 21
+    while scan.has_more:
+        assert next_gap(None, bases(2), wal, datetime.now(UTC)) is None
+        wal = scan.advance({}, 540.0)
+    assert segment_name(1, 7 * SEGMENT_SIZE) in next_gap(None, bases(2), wal, datetime.now(UTC))["lacking"]
 
 
 def test_a_pending_or_filled_segment_is_no_gap():
