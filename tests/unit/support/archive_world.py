@@ -20,6 +20,7 @@ from matriarch.repository.spec import ClusterIdentity
 from matriarch.repository.stores.base import Entry, ObjectExists
 
 SYSTEM = 7412345678901234567
+SWITCH = struct.pack("=IIQBBxxI", 24, 0, 1, 0x40, 0, 0)
 KEY = Kek.of(bytes(range(32)))
 CLUSTER = ClusterIdentity(namespace="prod", name="orders", uid="0000-1111")
 
@@ -30,8 +31,10 @@ def named(text: str) -> WalName:
     return found
 
 
-def wal(timeline: int, number: int, *, fill: bytes = b"", system: int = SYSTEM) -> bytes:
-    """A segment whose first page has a proper header."""
+def wal(timeline: int, number: int, *, fill: bytes = b"", system: int = SYSTEM, switched: bool = True) -> bytes:
+    """A segment whose first page has a proper header. If `switched`, a switch record follows `fill`."""
+    if switched:
+        fill += bytes(-len(fill) % 8) + SWITCH
     start = number * SEGMENT_SIZE
     header = struct.pack("=HHIQI4xQII", 0xD116, 0x0006, timeline, start, 0, system, SEGMENT_SIZE, PAGE_SIZE)
     return (header + fill).ljust(SEGMENT_SIZE, b"\0")

@@ -101,9 +101,16 @@ class ArchiverProcess:
             await sleep_aligned(pause)
 
     def _warn(self) -> None:
-        """Warn if archiving fails on a replica. Nothing else reports that, and it too retains unarchived segments."""
+        """Warn about damaged files, and if archiving fails on a replica, which the ArchivingWal condition ignores."""
         instance = self._instance
         status = self._instance.volume.archive or {}
+        if damaged := status.get("damaged"):
+            instance.report.warnings["damaged WAL"] = (
+                f"damaged WAL was left out of the archive; check the volume, and then delete {', '.join(damaged)}"
+            )
+        else:
+            instance.report.warnings.pop("damaged WAL", None)
+
         since = status.get("failing_since") if status.get("pending") else None
         if instance.is_holder or since is None or time.time() - float(since) < WARNED_AFTER:
             instance.report.warnings.pop("archive", None)

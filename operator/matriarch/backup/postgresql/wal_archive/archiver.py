@@ -11,6 +11,13 @@ STORES_ITSELF, because its primary may be a newer clone without that file, or un
 
 In that mode a replica marks two kinds of unneeded files as ready: tombstone history files, and the segment in which a
 timeline ended. They are acknowledged without an upload, the latter once the next timeline's segment is stored.
+
+PostgreSQL waits for its oldest file, so a file that can never be stored must be acknowledged too:
+
+- If a timeline ends exactly at a segment boundary, its next file holds recycled bytes or an unfinished record. A later
+  checkpoint marks it as ready. No recovery reads it, so it is skipped.
+- A damaged file is quarantined. Any instance with a good copy uploads that, as described above. Otherwise the archive
+  has a gap, which `continuity.py` reports, and the controller takes a new base backup.
 """
 
 from __future__ import annotations
@@ -25,7 +32,7 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
 from typing import Literal, TypeVar
 
-from matriarch.backup.postgresql.wal_archive import plan
+from matriarch.backup.postgresql.wal_archive import damage, plan
 from matriarch.backup.postgresql.wal_archive.gap_filler import fill_gaps
 from matriarch.backup.postgresql.wal_archive.idle_record import write_idle_record
 from matriarch.backup.postgresql.wal_archive.names import WalName, following, parse
@@ -38,6 +45,7 @@ from matriarch.backup.postgresql.wal_archive.wal_repository import WalRepository
 from matriarch.common.errors import Corrupt, MatriarchError, Refused, Unavailable
 from matriarch.common.heap import release_free_memory
 from matriarch.common.jsonclass import decode
+from matriarch.decide.backup.recoverable import GAP_GRACE
 from matriarch.decide.restore.recovery_window import IdleRecord
 from matriarch.jobs.locate_spec import PointRecord, unpack
 from matriarch.postgres.lsn import format_lsn
@@ -83,6 +91,7 @@ class _State:
     ready: dict[WalName, float] = field(default_factory=dict)
     looked_at: float = -1e9
     stored: dict[str, FileId] = field(default_factory=dict)
+    skipped: set[str] = field(default_factory=set)  # Those of `stored` that do not advance the recoverable time.
     histories: set[int] = field(default_factory=set)
     extra: dict[WalName, float] = field(default_factory=dict)  # History files that PostgreSQL does not ask to archive.
     pauses: dict[str, Backoff] = field(default_factory=dict)
@@ -92,7 +101,7 @@ class _State:
 
 
 class Archiver:
-    """The WAL uploader. `open_vault` is called in a thread, once the system identifier is known."""
+    """The WAL uploader. `open_repository` is called in a thread, once the system identifier is known."""
 
     def __init__(
         self,
@@ -124,6 +133,7 @@ class Archiver:
         self._error = ""
         self._reason = ""
         self._failing_since: float | None = None
+        self._damaged: tuple[str, ...] = ()
 
     async def run(self) -> None:
         """Archive WAL until cancelled."""
@@ -178,9 +188,22 @@ class Archiver:
             due = time.monotonic() + COMPARE_EVERY
             timeline = flushed.timeline
             try:
+                self._damaged = await asyncio.to_thread(self._review_quarantine, repository)
                 await asyncio.to_thread(fill_gaps, self._folder, repository, flushed)
             except (MatriarchError, OSError, ValueError) as error:
                 log.warning("cannot check the archive for missing segments: %s", error)
+
+    def _review_quarantine(self, repository: WalRepository) -> tuple[str, ...]:
+        """Delete the files that another instance has archived, and return the paths of those that are overdue."""
+        quarantine = self._folder.quarantine
+        overdue = []
+        for name, kept_at in quarantine.files().items():
+            if repository.has(name):
+                quarantine.remove(name)
+                log.info("a good copy of %s was archived, so the damaged one was deleted", name)
+            elif time.time() - kept_at > GAP_GRACE:
+                overdue.append(str(quarantine.path / name.text))
+        return tuple(overdue)
 
     async def _archive_ready_files(self) -> None:
         while True:
@@ -231,6 +254,8 @@ class Archiver:
                         await self._changed.wait()
             except TimeoutError:
                 pass
+        if text in state.skipped:
+            return ArchiveResponse("ok")
         # PostgreSQL asks in order, and a primary writes to a segment for the last time before it flushes the next one.
         if name.kind == "segment" and self.leads and (written := known.changed_ns / 1e9) > self._followed_until:
             self._complete_until = max(written, self._complete_until or 0.0)
@@ -301,6 +326,7 @@ class Archiver:
             error=self._error,
             reason=self._reason,
             failing_since=self._failing_since,
+            damaged=self._damaged,
         )
 
     async def _turn(self) -> None:
@@ -333,6 +359,7 @@ class Archiver:
         names = {n.text for n in state.ready}
         for gone in state.stored.keys() - names:  # PostgreSQL has marked the file as archived.
             del state.stored[gone]
+        state.skipped &= names
         for name in tuple(state.extra):
             if await self._in_thread(lambda n=name: self._folder.identify(n)) is None:  # type: ignore[misc] # bound
                 del state.extra[name]  # The data directory was replaced, so check the archive for it again.
@@ -377,7 +404,8 @@ class Archiver:
             async with self._changed:
                 self._changed.notify_all()
 
-    def _store(self, name: WalName) -> int:
+    def _store(self, name: WalName) -> int | None:
+        """Return the number of bytes uploaded, or None for a mismatching file that may be acknowledged."""
         repository = self._repository
         assert repository is not None
         data = self._folder.read(name)
@@ -391,15 +419,44 @@ class Archiver:
             after, lsn = left
             if repository.has(after):
                 return 0
-            if waited < NEVER_COMES or self._folder.identify(after) is not None:
+            may_come = waited < NEVER_COMES or self._folder.identify(after) is not None
+            if may_come and after not in self._folder.quarantine.files():
                 raise Unavailable(
                     f"the timeline ends within {name}, and {after} is not archived yet", reason=ArchiveReason.NOT_YET
                 )
-            # The next timeline's segment was removed before archiving was enabled. Store this one as partial, or all
-            # later WAL would wait for it until the volume is full.
+            # The next timeline's segment is damaged, or was removed before archiving was enabled. Store this one as
+            # partial, or all later WAL would wait for it until the volume is full.
             name, data = _up_to(name, data, lsn)
             if repository.has(name):
                 return 0
+        try:
+            damage.check_finished(name, data, self._system)
+            return self._upload_or_confirm(repository, name, data, waited)
+        except Refused as error:
+            if error.reason not in (ArchiveReason.BAD_SEGMENT, ArchiveReason.SPLIT_BRAIN):
+                raise
+            self._resolve_mismatch(repository, name, data, error)
+            return None
+
+    def _resolve_mismatch(
+        self, repository: WalRepository, name: WalName, data: bytes | bytearray, error: Refused
+    ) -> None:
+        """Deal with a file that is invalid or differs from the stored one. Raises if it must not be acknowledged."""
+        if self._folder.is_past_timeline_end(name):
+            log.info("skipped %s, which starts after the end of its timeline", name)
+        elif error.reason == ArchiveReason.SPLIT_BRAIN:
+            if not _keep_valid_copy(repository, name, data):
+                raise error
+        elif repository.has(name):
+            log.warning("%s The archive has a good copy. Check this instance's volume.", error)
+        else:
+            quarantine = self._folder.quarantine
+            quarantine.keep(name, data)
+            log.error("%s It is kept in %s, and archiving continues.", error, quarantine.path)
+
+    def _upload_or_confirm(
+        self, repository: WalRepository, name: WalName, data: bytes | bytearray, waited: float
+    ) -> int:
         if self.leads or waited > STORES_ITSELF:
             if time.monotonic() >= self._next_claim:
                 repository.claim()
@@ -409,7 +466,7 @@ class Archiver:
             raise Unavailable(f"the primary has not archived {name} yet", reason=ArchiveReason.NOT_YET)
         return 0
 
-    def _succeeded(self, name: WalName, identity: FileId, size: int) -> None:
+    def _succeeded(self, name: WalName, identity: FileId, size: int | None) -> None:
         state = self._state
         state.stored[name.text] = identity
         state.pauses.pop(name.text, None)
@@ -418,15 +475,19 @@ class Archiver:
         state.store = Backoff()
         if name.kind == "history":
             state.histories.add(name.timeline)
+        if not state.errors:
+            self._error = ""
+            self._reason = ""
+            self._failing_since = None
+        if size is None:
+            state.skipped.add(name.text)
+            return
+        state.skipped.discard(name.text)
         self._count += 1
         self._bytes += size
         self._last_at = time.time()
         if name.kind == "segment" and (self._last is None or name.text > self._last.text):
             self._last = name
-        if not state.errors:
-            self._error = ""
-            self._reason = ""
-            self._failing_since = None
 
     def _failed(self, name: WalName, error: MatriarchError) -> None:
         state = self._state
@@ -456,6 +517,21 @@ class Archiver:
 
     async def _in_thread(self, call: Callable[[], T]) -> T:
         return await asyncio.get_running_loop().run_in_executor(self._threads, call)
+
+
+def _keep_valid_copy(repository: WalRepository, name: WalName, local: bytes | bytearray) -> bool:
+    """Leave the valid one of two different copies in the store. Return False if damage does not explain them."""
+    stored = repository.get(name) if name.kind == "segment" else None
+    if stored is None:
+        return False
+    if damage.is_damaged_copy(name, local, of=stored):
+        log.warning("%s is damaged here, but the archive has a good copy. Check this instance's volume.", name)
+        return True
+    if damage.is_damaged_copy(name, stored, of=local):
+        repository.put(name, local, overwrite=True)
+        log.warning("replaced %s in the archive, because another instance had uploaded a damaged copy", name)
+        return True
+    return False
 
 
 def _up_to(name: WalName, data: bytes | bytearray, lsn: int) -> tuple[WalName, bytes]:

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import logging
 
-from matriarch.backup.postgresql.wal_archive import segment
+from matriarch.backup.postgresql.wal_archive import damage, segment
 from matriarch.backup.postgresql.wal_archive.names import WalName
 from matriarch.backup.postgresql.wal_archive.plan import finished_segments
 from matriarch.backup.postgresql.wal_archive.wal_directory import WalDirectory
@@ -37,12 +37,12 @@ def fill_gaps(folder: WalDirectory, repository: WalRepository, flushed: WalPosit
 
 
 def _read_finished(folder: WalDirectory, name: WalName) -> bytes | bytearray | None:
-    """Return the segment, or None if it is incomplete, does not match its name, or was recycled meanwhile."""
+    """Return the segment, or None if it is incomplete, is damaged, or was recycled meanwhile."""
     if (before := folder.identify(name)) is None:
         return None
     data = folder.read(name)
     try:
-        segment.check(name, data, folder.own_system())
+        damage.check_finished(name, data, folder.own_system())
     except Refused:
         return None
     return data if segment.finished_length(name, data) and folder.identify(name) == before else None

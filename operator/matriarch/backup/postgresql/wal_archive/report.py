@@ -9,7 +9,7 @@ from dataclasses import dataclass
 class ArchiveReason(enum.StrEnum):
     """Reasons why a file cannot be archived or fetched. Store errors use those in common/reasons.py."""
 
-    BAD_SEGMENT = "BadSegment"  # The file's content does not match its name.
+    BAD_SEGMENT = "BadSegment"  # The file is damaged, or its content does not match its name.
     SPLIT_BRAIN = "SplitBrain"  # The store has a file with the same name and different content.
     FILE_GONE = "FileGone"  # The file vanished or changed while it was read. PostgreSQL cleans up after it.
     OTHER_SYSTEM = "OtherSystem"  # A clone or Restore replaced the data that this process was started for.
@@ -34,6 +34,7 @@ class ArchiverReport:
     error: str = ""  # The error of the latest failed attempt, until an attempt succeeds.
     reason: str = ""
     failing_since: float | None = None
+    damaged: tuple[str, ...] = ()  # The paths of quarantined files that no instance has supplied a good copy of.
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -13,6 +13,7 @@ from io import FileIO
 from pathlib import Path
 
 from matriarch.backup.postgresql.wal_archive.names import WalName, parse
+from matriarch.backup.postgresql.wal_archive.quarantine import Quarantine
 from matriarch.backup.postgresql.wal_archive.report import ArchiveReason
 from matriarch.backup.postgresql.wal_archive.segment import finished_length
 from matriarch.common.errors import Corrupt, Unavailable
@@ -39,6 +40,7 @@ class WalDirectory:
     def __init__(self, pgdata: Path) -> None:
         self._pgdata = pgdata
         self._wal = pgdata / "pg_wal"
+        self.quarantine = Quarantine(pgdata.parent / "damaged-wal")  # outside the data, so that no backup has it
         self._buffers = threading.local()
         self._has_buffers = False
         self._own = 0
@@ -134,7 +136,9 @@ class WalDirectory:
 
     def drop_buffers(self) -> bool:
         """Free every thread's buffer once it is out of use, and return whether there were any."""
-        had_buffers, self._has_buffers, self._buffers = self._has_buffers, False, threading.local()
+        had_buffers = self._has_buffers
+        self._has_buffers = False
+        self._buffers = threading.local()
         return had_buffers
 
     def read_beginning(self, name: WalName, size: int) -> bytes:
@@ -158,15 +162,26 @@ class WalDirectory:
         primary wrote. The next timeline's segment has the same bytes up to the switch. Returns None for any other
         segment.
         """
-        newest = max((n for n in self._histories() if n > name.timeline and self.has_history(n)), default=0)
         found = None
         left_at = 0
-        for switch in self.history(newest) or ():
+        for switch in self._newest_history():
             parent = found.timeline if found is not None else name.timeline
             if switch.parent == parent and name.start < switch.lsn < name.end:
                 found = WalName(segment_name(switch.timeline, name.start), "segment")
                 left_at = left_at or switch.lsn
         return (found, left_at) if found is not None else None
+
+    def is_past_timeline_end(self, name: WalName) -> bool:
+        """Return whether the segment starts at or after the end of its timeline, so that no recovery reads it."""
+        if not name.holds_wal:
+            return False
+        return any(switch.parent == name.timeline and switch.lsn <= name.start for switch in self._newest_history())
+
+    def _newest_history(self) -> tuple[Switch, ...]:
+        for timeline in sorted(self._histories(), reverse=True):
+            if history := self.history(timeline):
+                return history
+        return ()
 
     def _histories(self) -> list[int]:
         with os.scandir(self._wal) as entries:

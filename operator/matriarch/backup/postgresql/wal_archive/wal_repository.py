@@ -1,6 +1,6 @@
 """The WAL archive in a store: upload each file once, compare it if it exists, and verify it when it is read.
 
-All calls block and run in worker threads. A WAL file is never written twice. The store enforces this with a
+All calls block and run in worker threads. A valid WAL file is never replaced. The store enforces this with a
 conditional create, so even two servers that both act as primary cannot overwrite each other's WAL.
 """
 

@@ -13,6 +13,7 @@ from pathlib import Path
 import pytest
 
 from matriarch.backup.postgresql.wal_archive import archiver as module
+from matriarch.backup.postgresql.wal_archive import quarantine
 from matriarch.backup.postgresql.wal_archive.archiver import Archiver
 from matriarch.backup.postgresql.wal_archive.fetcher import Fetcher
 from matriarch.backup.postgresql.wal_archive.names import WalName
@@ -151,14 +152,69 @@ async def test_pending_files_are_reported_before_store_is_ever_reached(tmp_path:
             await task
 
 
-async def test_refused_file_is_not_acknowledged_and_blocks_no_other(tmp_path: Path) -> None:
+@pytest.mark.parametrize("leads", [True, False])
+@pytest.mark.parametrize("leftover", ["recycled", "preallocated", "unfinished", "different"])
+async def test_mismatching_file_after_its_timeline_end_is_skipped(tmp_path, leftover, leads):
+    data = DataFolder(tmp_path / "d")
+    store = MemoryStore()
+    content = {
+        "recycled": lambda: wal(1, 1),
+        "preallocated": lambda: bytes(SEGMENT_SIZE),
+        "unfinished": lambda: wal(1, 4, fill=b"half a record", switched=False),
+        "different": lambda: wal(1, 4, fill=b"here"),
+    }[leftover]()
+    name = data.write("000000010000000000000004", content)
+    if leftover == "different":
+        vault(store).put(name, wal(1, 4, fill=b"elsewhere"))
+    before = vault(store).get(name)
+    (data.wal / "00000003.history").write_bytes(b"1\t0/4000000\tpromoted\n2\t0/9000100\tpromoted\n")
+    async with running(data, store, leads=leads) as archiver:
+        assert await push(archiver, data, name) == "ok"
+        report = archiver.report()
+    assert (report.error, report.last_name, report.complete_until) == ("", "", None)
+    assert vault(store).get(name) == before
+    assert not (tmp_path / "damaged-wal").exists()
+
+
+async def test_damaged_file_is_kept_and_reported_until_another_instance_archives_it(tmp_path, monkeypatch):
+    monkeypatch.setattr(module, "GAP_GRACE", 0.0)
+    data = DataFolder(tmp_path / "d")
+    store = MemoryStore()
+    (data.wal / "00000002.history").write_bytes(b"1\t0/4000000\tpromoted\n")
+    async with running(data, store) as archiver:
+        await asyncio.sleep(0.02)  # A good file that is written from now on would advance the recoverable time.
+        name = data.write("000000010000000000000003", b"the last segment of its timeline")
+        kept = tmp_path / "damaged-wal" / name.text
+        assert await push(archiver, data, name) == "ok"
+        assert archiver.report().complete_until is None
+        assert kept.read_bytes() == b"the last segment of its timeline"
+        assert archiver._review_quarantine(vault(store)) == (str(kept),)
+
+        vault(store).put(name, wal(1, 3))
+        assert archiver._review_quarantine(vault(store)) == ()
+        assert not kept.exists()
+
+
+async def test_damaged_first_segment_of_a_timeline_does_not_block_its_predecessor(tmp_path):
+    data = DataFolder(tmp_path / "d")
+    store = MemoryStore()
+    old = data.finish(1, 3)
+    data.write("00000002.history", b"1\t0/3800000\tpromoted\n")
+    data.write("000000020000000000000003", b"short")
+    async with running(data, store) as archiver:
+        assert await push(archiver, data, old) == "ok"
+    assert vault(store).has(named(f"{old}.partial"))
+
+
+async def test_damaged_file_that_cannot_be_kept_is_refused_and_blocks_no_upload(tmp_path, monkeypatch):
+    monkeypatch.setattr(quarantine, "MAX_FILES", 0)
     data = DataFolder(tmp_path / "d")
     store = MemoryStore()
     bad = data.write("000000010000000000000001", b"short")
     good = data.finish(1, 2)
     async with running(data, store) as archiver:
         answer = await archiver.push(*data.push_arguments(bad))
-        assert (answer.word, "does not match its name" in answer.why) == ("no", True)
+        assert answer.word == "no"
         assert await push(archiver, data, good) == "ok"
         assert archiver.report().reason == "BadSegment"
         (data.wal / bad.text).write_bytes(wal(1, 1))

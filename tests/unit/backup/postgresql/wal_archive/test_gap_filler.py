@@ -14,11 +14,10 @@ from matriarch.postgres.lsn import PAGE_SIZE, SEGMENT_SIZE, segment_name
 from matriarch.postgres.timeline import WalPosition
 from matriarch.repository.spec import LocalStore
 from matriarch.repository.stores.local import LocalDirectory
-from tests.unit.support.archive_world import DataFolder, MemoryStore, named, vault, wal
+from tests.unit.support.archive_world import SWITCH, DataFolder, MemoryStore, named, vault, wal
 from tests.unit.support.predecessors import PHYSICAL
 from tests.unit.support.stored_backups import add
 
-SWITCH = struct.pack("=IIQBBxxI", 24, 0, 1, 0x40, 0, 0)
 HISTORY = b"1\t0/6000100\tpromoted\n"
 FLUSHED = WalPosition(2, 8 * SEGMENT_SIZE + 100)
 
@@ -47,7 +46,7 @@ def data(tmp_path: Path) -> DataFolder:
         pytest.param(1, 3, {}, False, id="stored with other content"),
         pytest.param(1, 5, {"number": 1}, False, id="recycled"),
         pytest.param(1, 5, {"system": 1}, False, id="another system"),
-        pytest.param(1, 5, {"fill": b"some records"}, False, id="partly received"),
+        pytest.param(1, 5, {"fill": b"some records", "switched": False}, False, id="partly received"),
     ],
 )
 def test_unmarked_segment(data: DataFolder, timeline: int, number: int, content: dict, is_uploaded: bool) -> None:
@@ -56,7 +55,7 @@ def test_unmarked_segment(data: DataFolder, timeline: int, number: int, content:
     repository.claim()
     repository.put(name_of(1, 3), wal(1, 3))
     before = repository.get(name)
-    local = wal(**{"timeline": timeline, "number": number, "fill": SWITCH, **content})
+    local = wal(**{"timeline": timeline, "number": number, **content})
     (data.wal / name.text).write_bytes(local)
     fill_gaps(WalDirectory(data.root), repository, FLUSHED)
     assert repository.get(name) == (local if is_uploaded else before)
@@ -66,7 +65,7 @@ def test_unmarked_segment(data: DataFolder, timeline: int, number: int, content:
 def test_a_new_bucket_gets_the_segments_that_its_backup_needs(data: DataFolder, tmp_path: Path) -> None:
     store = LocalDirectory(LocalStore(path=str(tmp_path), prefix="store"))
     repository = vault(store)
-    names = [data.finish(1, number, SWITCH) for number in (1, 2, 3)]
+    names = [data.finish(1, number) for number in (1, 2, 3)]
     repository.claim()
     for name in names:
         data.acknowledge(name)
@@ -83,7 +82,7 @@ def test_only_the_padding_after_a_switch_is_zeroed(data: DataFolder, last_record
     name = name_of(1, 5)
     header = struct.pack("=HHIQI4x", 0xD116, 0, 1, name.start + PAGE_SIZE, 0)
     first_page = last_record[:on_first_page].rjust(PAGE_SIZE - 40, b"r")
-    clean = wal(1, 5, fill=first_page + header + last_record[on_first_page:])
+    clean = wal(1, 5, fill=first_page + header + last_record[on_first_page:], switched=False)
     recycled = clean[: 4 * PAGE_SIZE].ljust(SEGMENT_SIZE, b"o")
     data.write(name.text, recycled)
     assert WalDirectory(data.root).read(name) == (clean if last_record == SWITCH else recycled)
