@@ -1,7 +1,7 @@
 """After kills, segment switches, store outages and a change of bucket, a rebuild has all that the status promised.
 
-STORE_HISTORY_SEED and STORE_HISTORY_SECONDS choose the history. Each run has its own namespace and S3 server, so
-several can share one Kubernetes if KEEP is set.
+The cluster is aged first. STORE_HISTORY_SEED and STORE_HISTORY_SECONDS choose the history. Each run has its own
+namespace and S3 server, so several can share one Kubernetes if KEEP is set.
 """
 
 from __future__ import annotations
@@ -24,10 +24,11 @@ from bench.availability.faults import FAULTS, Victim
 from bench.common.client import CLIENT_ERRORS
 from bench.common.load import Load
 from dev.clients.kubectl import Kubectl, Object, wait
-from dev.clients.product import Cluster, cluster_manifest, one_shot, resource, s3_store
+from dev.clients.product import Cluster, cluster_manifest, s3_store
 from dev.clusters.cluster import Nodes
 from dev.host import DevError
 from dev.servers import s3
+from tests.e2e.aged import age
 from tests.e2e.bootstrap.lost_namespace import TIMEOUT, core_object, lose_namespace, new_key
 from tests.e2e.inside import Inside
 
@@ -75,7 +76,13 @@ class History:
             "walArchive": {"store": "offsite"},
             "encryption": {"keySecret": {"name": "key"}},
         }
-        manifest = cluster_manifest("shop", size="4Gi", backup=backup, bootstrap={"fromStore": "IfPresent"})
+        manifest = cluster_manifest(
+            "shop",
+            size="4Gi",
+            parameters={"wal_keep_size": "48MB"},
+            backup=backup,
+            bootstrap={"fromStore": "IfPresent"},
+        )
         secret = core_object("Secret", "s3", stringData=access)
         self.cluster.kubectl.apply(self.key, secret, manifest, namespace=self.cluster.namespace)
 
@@ -139,10 +146,8 @@ def test_a_rebuild_has_every_write_before_the_reported_time(history: History, tm
     rng = random.Random(SEED)
     injected = Counter[str]()
     history.apply(BUCKETS[0])
-    shop.wait_ready(timeout=TIMEOUT)
+    history.key["stringData"]["key"] = age(shop, history.store).key
     Inside(shop, shop.primary).sql(SET_UP)
-    base = resource("Backup", "base", {"cluster": shop.name, "method": "physical"})
-    one_shot(shop.kubectl, base, shop.namespace, timeout=TIMEOUT)
 
     with Load(shop.database(), tmp_path / "load.log", clients=1, interval=0.25) as load:
         load.flowing(more=4)
@@ -154,7 +159,7 @@ def test_a_rebuild_has_every_write_before_the_reported_time(history: History, tm
         time.sleep(max(0, start + SECONDS - time.monotonic()))
         until = wait("a recovery window", history.recoverable_until, timeout=300, poll=1, show=shop.describe)
         history.store.stop()  # as in a disaster, the instances upload nothing while they shut down
-        age = time.time() - until
+        lag = time.time() - until
         load.stop()
     lose_namespace(shop)
 
@@ -173,10 +178,18 @@ def test_a_rebuild_has_every_write_before_the_reported_time(history: History, tm
     boot = time.time() - time.monotonic()
     acknowledged = {each.id: boot + each.ended / 1e9 for each in load.attempts() if each.outcome == "ok"}
     promised = {key for key, at in acknowledged.items() if at < until}
-    print(f"seed {SEED}, {dict(injected)}: the reported time was {age:.0f} s old")
+    print(f"seed {SEED}, {dict(injected)}: the reported time was {lag:.0f} s old")
     print(f"{len(acknowledged)} writes acknowledged, {len(promised)} promised, {len(present)} restored")
     print(shop.status()["bootstrap"]["message"])
     assert any(injected[kill] for kill in KILLS)
     assert promised
     assert promised - present == set()
-    assert age <= MAX_AGE
+    assert lag <= MAX_AGE
+
+    shop.database().execute("CREATE TABLE after_the_rebuild ()")
+    written_at = time.time()
+
+    def is_protected() -> bool | None:
+        return (history.recoverable_until() or 0) > written_at or None
+
+    wait("a new backup and its WAL", is_protected, timeout=TIMEOUT, poll=2, show=shop.describe)

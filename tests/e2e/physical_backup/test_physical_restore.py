@@ -15,6 +15,7 @@ from dev.clients.kubectl import Kubectl, Object, condition, holds, wait
 from dev.clients.product import Cluster, Database, one_shot, resource, s3_store
 from dev.clusters import cluster as dev_cluster
 from dev.servers import s3
+from tests.e2e.aged import age
 from tests.e2e.fixtures import Operator
 from tests.e2e.inside import VOLUME, Inside, wait_archived
 
@@ -27,7 +28,7 @@ MARKS = 40
 
 @dataclass(frozen=True)
 class Ledger:
-    """A two-instance cluster with a WAL archive, a physical Backup, and rows committed one by one after it."""
+    """An aged two-instance cluster with a WAL archive, a physical Backup, and rows committed one by one after it."""
 
     kubectl: Kubectl
     namespace: str
@@ -87,9 +88,7 @@ def ledger(ground: dev_cluster.Ground, kubectl: Kubectl, operator: Operator) -> 
     cluster.wait_ready(timeout=TIMEOUT)
     database = cluster.database()
     database.execute("CREATE TABLE marks (n int PRIMARY KEY); CREATE TABLE bulk AS SELECT generate_series(1, 50000) g")
-    backup = one_shot(
-        kubectl, resource("Backup", "base", {"cluster": "ledger", "method": "physical"}), namespace, timeout=TIMEOUT
-    )
+    backup = age(cluster, server).backup
     for n in range(MARKS):
         database.execute(f"INSERT INTO marks VALUES ({n})")
         time.sleep(random.uniform(0, 0.2))
