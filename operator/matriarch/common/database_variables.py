@@ -106,6 +106,20 @@ def engine_named(text: str) -> Engine | None:
     return "other" if _OTHER_ENGINE.search(text) else None
 
 
+def is_main_setting(name: str) -> bool:
+    """Return whether the variable is about the application's own database, like DB_HOST and unlike TEST_DB_HOST."""
+    found = _split_name(re.sub("_(URL|URI|DSN)$", "_HOST", name), "")
+    return found is not None and not _scope(found[0])
+
+
+def names_other_engine(name: str, value: str) -> bool:
+    """Return whether a database's variable selects an engine such as MySQL."""
+    found = _split_name(name, value)
+    if "://" in value or (found and found[1] == "engine"):
+        return engine_named(value.partition("://")[0]) == "other"
+    return False
+
+
 def postgresql_url(pieces: Mapping[Piece, str], options: Mapping[str, str] | None = None) -> str:
     """Join the values of pieces. libpq's defaults apply to the missing ones."""
     parameters = dict(options or {})

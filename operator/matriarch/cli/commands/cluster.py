@@ -8,7 +8,7 @@ import typer
 
 from matriarch.cli.commands.target import OR_INIT, database_url
 from matriarch.cli.options import PROMOTION_TIMEOUT, ClusterName, Json, Name, Namespace, Yes, wants_json
-from matriarch.cli.settings.project import Project
+from matriarch.cli.settings.project import DATABASE_NAMES, Project
 from matriarch.cli.terminal import usage
 
 PromotionTimeout = Annotated[float, typer.Option("--timeout", min=1, help="Maximum time to wait, in seconds.")]
@@ -27,7 +27,7 @@ def status(
     if name is None:
         if watch:
             usage("--watch requires NAME, a cluster in Kubernetes.")
-        if not (database_url(None, None, namespace) or Project.find().lookup("DATABASE_URL", "DATABASE_URL_FILE")):
+        if not (database_url(None, None, namespace) or Project.find().lookup(*DATABASE_NAMES)):
             usage(f"Specify the NAME of a cluster, or set DATABASE_URL. {OR_INIT}")
         from matriarch.cli.project.status import show_status as show_project
 

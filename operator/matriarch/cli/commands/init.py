@@ -12,6 +12,10 @@ from matriarch.cli.serve.options import ProjectUrl
 
 def init(
     url: ProjectUrl = None,
+    source: Annotated[
+        str | None,
+        typer.Option("--from", metavar="FILE:NAME", help="The setting to follow, such as .env.local:POSTGRES_URL."),
+    ] = None,
     store: Annotated[
         str | None,
         typer.Option(help="An s3://, gs:// or azure:// URL, or a directory. Defaults to .matriarch/backups."),
@@ -20,10 +24,11 @@ def init(
 ) -> None:
     """Set up the project in this folder, and take its first backup.
 
-    It finds the database in DATABASE_URL, .env, or the settings of Prisma, Django or Alembic. It makes a key, saves the
-    settings in matriarch.env, and keeps keys and copies of data out of Git. Nothing is overwritten. Afterwards, backup,
-    backups, restore, status, doctor, migrate, dashboard and serve need no options.
+    It finds the database in the application's settings, in a Compose file or as a SQLite file, and asks if there are
+    several. It makes a key, saves the settings in matriarch.env, and keeps keys and copies of data out of Git. Nothing
+    is overwritten, and no backup is taken if a store already has one. Afterwards, backup, backups, restore, status,
+    doctor, migrate, dashboard and serve need no options.
     """
     from matriarch.cli.project.setup import set_up
 
-    set_up(url, store, yes=yes)
+    set_up(url, source, store, yes=yes)

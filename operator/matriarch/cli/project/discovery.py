@@ -1,113 +1,235 @@
-"""Find an application's database in the settings of its framework. Only Django's are run; the others are read."""
+"""Gather the databases that a project mentions: in its settings, as Compose services, and as SQLite files.
+
+No server is contacted, and only Django's settings are run.
+"""
 
 from __future__ import annotations
 
-import configparser
-import json
+import contextlib
 import os
-import re
-import subprocess
-from collections.abc import Mapping
-from dataclasses import dataclass, field
+import stat
+from collections.abc import Iterator
+from dataclasses import replace
 from pathlib import Path
-from typing import Any
-from urllib.parse import quote, urlencode
 
-from matriarch.cli.settings.project import Project
-from matriarch.cli.terminal import note, usage, warn
+from matriarch.cli.project.candidates import Candidate, Rank, is_auxiliary
+from matriarch.cli.settings.env_file import decode
+from matriarch.cli.settings.project import DatabaseChoice, Project
+from matriarch.cli.settings.sources.compose import is_compose
+from matriarch.cli.settings.sources.django import DjangoFailed
+from matriarch.cli.settings.sources.dotenv import is_dotenv, read_content, read_dotenv, read_layers
+from matriarch.cli.settings.sources.frameworks import PrismaUrl, prisma_urls
+from matriarch.cli.settings.sources.reference import (
+    Reference,
+    application_folder,
+    is_source,
+    locate,
+    read_urls,
+    services_behind,
+)
+from matriarch.cli.terminal import warn
+from matriarch.common.database_url import is_sqlite_url, sqlite_path
+from matriarch.common.database_variables import find_settings, is_main_setting, names_other_engine, standard_url
+from matriarch.common.errors import Refused
 from matriarch.common.prisma_project import find_project
+from matriarch.common.project_folders import project_folders
 from matriarch.migrations.project_tool import ProjectTool
+from matriarch.sql.url import parse_url
 
-DJANGO_TIMEOUT = 120  # seconds
-_MARK = "matriarch-databases="
-_PRINT_DATABASES = (
-    f"import json; from django.conf import settings; print('{_MARK}' + json.dumps(settings.DATABASES, default=str))"
-)
-# `url = env("NAME")` or `url = "file:dev.db"` in a schema, and their TypeScript forms in prisma.config.ts
-_PRISMA_URL = re.compile(
-    r"""\b(?P<field>directUrl|url|connection)\s*[=:]\s*"""
-    r"""(?:(?:env\(\s*["']|process\.env(?:\.|\[["']))(?P<name>\w+)|["'](?P<url>[^"']+))"""
-)
+_SQLITE_HEADER = b"SQLite format 3\0"
+_SMALLEST_PAGE = 512  # bytes
+_MAX_FILES = 2000  # in one folder
 
 
-@dataclass(frozen=True, slots=True)
-class FoundDatabase:
-    url: str = field(repr=False)
-    origin: str
-    variable: str | None = None  # set if this variable of `.env` holds the URL, which then needs no copy
+class Discovery:
+    """One search of the project in `root`, which is the working directory."""
+
+    def __init__(self, root: Path, tool: ProjectTool | None) -> None:
+        self._root = root
+        self._tool = tool
+        self._own_folders = {root, root / tool.folder} if tool else {root}
+        self._files = [folder.path / name for folder in project_folders(root) for name in folder.files[:_MAX_FILES]]
+        self._sqlite_files = [file for file in self._files if _is_sqlite_database(root / file)]
+        self.candidates: list[Candidate] = []
+        self.doubts: list[str] = []  # why settings of the application could not be used
+
+    def search(self) -> None:
+        with self._reading(Path(".env")):
+            self._add_conventional()
+        is_settled = bool(self.candidates)
+        for file in sorted(filter(is_source, self._files), key=_reading_order):
+            self._add_source(file)
+        if all(each.rank > Rank.CONFIGURED for each in self.candidates):
+            for file in self._files_above():
+                self._add_source(file)
+        if not is_settled and self._tool is not None and self._tool.name == "Django":
+            with self._reading(self._tool.folder / "manage.py"):
+                self._add_django(self._tool)
+        self._add_exported()
+        for file in self._sqlite_files:
+            rank = Rank.AUXILIARY if is_auxiliary(str(file)) else Rank.POSSIBLE
+            self._add(Candidate(f"file:{self._root / file}", "a search for SQLite files", rank))
+
+    def _add(self, candidate: Candidate) -> None:
+        try:
+            _ = candidate.identity
+        except Refused as error:
+            raise Refused(f"{candidate.origin}: {error}", reason=error.reason) from None
+        self.candidates.append(candidate)
+
+    def _is_own(self, file: Path) -> bool:
+        return application_folder(self._root, file) in self._own_folders and not is_compose(file.name)
+
+    @contextlib.contextmanager
+    def _reading(self, file: Path) -> Iterator[None]:
+        """One unusable setting must not end the search."""
+        try:
+            yield
+        except (OSError, Refused) as error:
+            problem = f"Cannot read {file}: {error.strerror}." if isinstance(error, OSError) else str(error)
+            if not self._is_own(file) or is_auxiliary(str(file)) or isinstance(error, DjangoFailed):
+                warn(problem)
+            elif problem not in self.doubts:
+                self.doubts.append(problem)
+
+    def _add_conventional(self) -> None:
+        """Add the first of Prisma's settings and DATABASE_URL that has a value."""
+        project = Project(self._root)
+        local = Project(self._root, env_files=(".env.local",))
+        for file, setting in (*self._prisma_settings(), (Path(), PrismaUrl("DATABASE_URL", None))):
+            if setting.literal:
+                self._add_setting(Reference(file), setting.literal, Rank.CONVENTIONAL)
+                return
+            if setting.variable and (found := project.lookup(setting.variable) or local.lookup(setting.variable)):
+                url = found.value.strip()
+                if found.file:
+                    reference = Reference(Path(found.file), found.name)
+                    self._add_setting(reference, standard_url(url) or url, Rank.CONVENTIONAL)
+                else:
+                    self._add(Candidate(url, "the environment"))
+                return
+
+    def _prisma_settings(self) -> Iterator[tuple[Path, PrismaUrl]]:
+        if os.environ.get("DATABASE_URL"):  # Every later command would prefer it too.
+            return
+        prisma = find_project(self._root)
+        paths = [*self._root.glob("prisma.config.*"), *(prisma.schema_folder.glob("*.prisma") if prisma else ())]
+        texts = {path: decode(read_content(path)) for path in paths}
+        for setting in prisma_urls("\n".join(texts.values())):
+            path = next(path for path in paths if setting in prisma_urls(texts[path]))
+            yield Path(os.path.relpath(path, self._root)), setting
+
+    def _add_source(self, file: Path) -> None:
+        with self._reading(file):
+            for key, url in read_urls(self._root, file).items():
+                reference = Reference(file, key)
+                with self._reading(file):
+                    self._add_setting(reference, url, self._rank(reference, url))
+            if is_dotenv(file.name) and self._is_own(file):
+                _require_usable(self._root / file)
+
+    def _rank(self, reference: Reference, url: str) -> Rank:
+        file = reference.file
+        if is_auxiliary(str(reference)) or self._is_partial(reference):
+            return Rank.AUXILIARY
+        if file == Path("alembic.ini"):
+            return Rank.CONVENTIONAL
+        if file.name == "database.yml" and reference.key != os.environ.get("RAILS_ENV", "development"):
+            if not is_sqlite_url(url):
+                return Rank.POSSIBLE
+            return Rank.CONFIGURED if sqlite_path(locate(self._root, file, url)).exists() else Rank.AUXILIARY
+        if is_compose(file.name) and services_behind(self._root, file, url):  # It publishes no port.
+            return Rank.AUXILIARY
+        return Rank.CONFIGURED if self._is_own(file) else Rank.POSSIBLE
+
+    def _is_partial(self, reference: Reference) -> bool:
+        """Pieces without a host often only feed a URL or a Compose service, which then has the whole address."""
+        file = reference.file
+        if not is_dotenv(file.name):
+            return False
+        settings = read_dotenv(self._root / file, with_exported=False)
+        setting = next(each for each in settings if each.variable == reference.key)
+        if "name" not in setting.names or "host" in setting.names or setting.url is None:
+            return False
+        name = DatabaseChoice(setting.url).identity.name
+        return any(each.identity.name == name and each.rank < Rank.AUXILIARY for each in self.candidates)
+
+    def _add_setting(self, reference: Reference, url: str, rank: Rank) -> None:
+        candidate = Candidate(locate(self._root, reference.file, url), str(reference), rank, reference)
+        if is_sqlite_url(url) and not (path := sqlite_path(candidate.url)).exists():
+            # The application may start a relative path elsewhere, as Flask does in `instance`.
+            ending = "/" + os.path.relpath(path, application_folder(self._root, reference.file))
+            matches = [file for file in self._sqlite_files if f"/{file}".endswith(ending)]
+            if len(matches) == 1 and not is_auxiliary(str(matches[0])):
+                origin = f"a search for the file in {reference}"
+                candidate = Candidate(f"file:{self._root / matches[0]}", origin, max(rank, Rank.CONFIGURED))
+            elif rank is Rank.CONFIGURED:
+                candidate = replace(candidate, rank=Rank.POSSIBLE)
+        self._add(candidate)
+
+    def _add_django(self, tool: ProjectTool) -> None:
+        file = tool.folder / "manage.py"
+        url = locate(self._root, file, read_urls(self._root, file)[""])
+        for each in self.candidates:
+            if is_dotenv(each.file.name) and _is_same_login(each.url, url):
+                self._add(replace(each, rank=Rank.CONVENTIONAL))
+                return
+        # Cron has neither an activated virtual environment nor this shell's variables.
+        is_repeatable = "/" in tool.command[0] and not os.environ.get("DJANGO_SETTINGS_MODULE")
+        is_followed = is_repeatable and not is_sqlite_url(url) and not find_settings(os.environ)
+        self._add(Candidate(url, "Django's settings", reference=Reference(file) if is_followed else None))
+
+    def _add_exported(self) -> None:
+        for setting in find_settings(os.environ):
+            if setting.url and not is_auxiliary(setting.variable):
+                overrides = any(each.reference and each.reference.key == setting.variable for each in self.candidates)
+                rank = Rank.CONFIGURED if overrides else Rank.POSSIBLE
+                if "path" in setting.names and not is_main_setting(setting.variable):  # such as a shell's history
+                    rank = Rank.AUXILIARY
+                with contextlib.suppress(Refused):
+                    self._add(Candidate(setting.url, f"the exported {setting.variable}", rank))
+
+    def _files_above(self) -> list[Path]:
+        """Return the settings that an application shares with the rest of its repository."""
+        folders = [self._root, *self._root.parents]
+        without_git = 1 if self._tool else 0
+        levels = next((n for n, folder in enumerate(folders) if os.path.lexists(folder / ".git")), without_git)
+        files: list[Path] = []
+        for folder in folders[1 : levels + 1]:
+            if folder == Path.home() or folder.stat().st_mode & stat.S_IWOTH:
+                break
+            paths = (path for path in folder.glob("*") if is_dotenv(path.name) or is_compose(path.name))
+            files += (Path(os.path.relpath(path, self._root)) for path in paths)
+        return sorted(files, key=_reading_order)
 
 
-def find_database(root: Path, tool: ProjectTool | None) -> FoundDatabase | None:
-    project = Project(root)
-    for name, literal in (*_prisma_sources(root), ("DATABASE_URL", "")):
-        if literal:
-            return FoundDatabase(literal, "Prisma's settings")
-        if name and (found := project.lookup(name)):
-            return FoundDatabase(found.value.strip(), found.file or "the environment", found.file and name)
-        if name and (url := Project(root, env_files=(".env.local",)).get(name)):
-            return FoundDatabase(url, ".env.local")
-    if tool is not None and tool.name == "Django":
-        return FoundDatabase(django_url(_django_database(root, tool.command[0])), "Django's settings")
-    return _in_alembic_ini(root)
+def _reading_order(file: Path) -> tuple[bool, int, bool, Path]:
+    """If files name the same database, the first is used: a framework's file, then `.env.local`, then `.env`."""
+    return is_dotenv(file.name), len(file.parts), file.name != ".env.local", file
 
 
-def _prisma_sources(root: Path) -> list[tuple[str, str]]:
-    """Return each variable's name or literal URL. `directUrl` comes first, because `url` then leads to a pooler."""
-    if os.environ.get("DATABASE_URL"):  # Every later command would prefer it too.
-        return []
-    prisma = find_project(root)
-    files = [*root.glob("prisma.config.*"), *(prisma.schema_folder.glob("*.prisma") if prisma else ())]
-    text = re.sub(r"(?m)^\s*//.*", "", "\n".join(file.read_text(errors="replace") for file in files))
-    found = sorted(_PRISMA_URL.finditer(text), key=lambda each: each["field"] != "directUrl")
-    return [(each["name"] or "", each["url"] or "") for each in found]
+def _require_usable(path: Path) -> None:
+    """Raise Refused if the file's main database setting is unreadable, or is for another engine."""
+    variables = read_layers(path.with_name(".env"), path)
+    for name in filter(is_main_setting, variables):
+        if names_other_engine(name, variables[name].value):
+            message = f"{variables[name].where}: {name} is for another database than PostgreSQL or SQLite."
+            raise Refused(message, reason="Usage")
 
 
-def _in_alembic_ini(root: Path) -> FoundDatabase | None:
-    parser = configparser.ConfigParser({"here": str(root).replace("%", "%%")})
+def _is_same_login(first: str, second: str) -> bool:
+    if is_sqlite_url(first) or is_sqlite_url(second):
+        return first == second
+    return parse_url(first) == parse_url(second)
+
+
+def _is_sqlite_database(path: Path) -> bool:
+    if ".before-restore-" in path.name or path.name.startswith("."):
+        return False
     try:
-        parser.read(root / "alembic.ini", "utf-8-sig")
-        url = parser.get("alembic", "sqlalchemy.url")
-    except (configparser.Error, UnicodeError):
-        return None
-    return FoundDatabase(url, "alembic.ini") if url and not url.startswith("driver:") else None  # the template's
-
-
-def _django_database(root: Path, python: str) -> Mapping[str, Any]:
-    note(f"asking Django for its database, with `{python} manage.py shell`")
-    try:
-        output = subprocess.run(
-            [python, "manage.py", "shell", "-c", _PRINT_DATABASES],
-            cwd=root,
-            stdin=subprocess.DEVNULL,
-            capture_output=True,
-            timeout=DJANGO_TIMEOUT,
-            check=True,
-        ).stdout.decode(errors="replace")
-        databases: dict[str, Mapping[str, Any]] = json.loads(output.partition(_MARK)[2].partition("\n")[0])
-    except (OSError, subprocess.SubprocessError, ValueError):  # Its output is not shown, since it may quote secrets.
-        usage(
-            f"`{python} manage.py shell` did not report Django's settings. Activate the project's virtual environment, "
-            "or name the database, as in `matriarch init --url file:./db.sqlite3`."
-        )
-    if others := sorted(databases.keys() - {"default"}):
-        warn(f"Only Django's default database is backed up, and not {', '.join(others)}.")
-    return databases.get("default", {})
-
-
-def django_url(database: Mapping[str, Any]) -> str:
-    """Convert an entry of Django's DATABASES."""
-    engine = database.get("ENGINE", "")
-    if re.search("sqlite|spatialite", engine):
-        return "file:" + str(database["NAME"]).removeprefix("file:")
-    if not re.search("postg|psql", engine):
-        usage(f"Django uses {engine}, which is not known as PostgreSQL or SQLite. If it is one of them, add --url.")
-    user, password, host, port, name = (
-        quote(str(database.get(key) or ""), safe="") for key in ("USER", "PASSWORD", "HOST", "PORT", "NAME")
-    )
-    options = {key: value for key, value in database.get("OPTIONS", {}).items() if isinstance(value, str)}
-    if port and not host:
-        options["port"] = port
-        port = ""
-    login = f"{user}{password and ':'}{password}"
-    query = urlencode(options, quote_via=quote)
-    return f"postgresql://{login}{login and '@'}{host}{port and ':'}{port}/{name}{query and '?'}{query}"
+        if not path.is_file() or path.stat().st_size % _SMALLEST_PAGE:
+            return False
+        with path.open("rb") as file:
+            return file.read(len(_SQLITE_HEADER)) == _SQLITE_HEADER
+    except OSError:
+        return False

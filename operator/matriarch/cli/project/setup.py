@@ -19,17 +19,19 @@ from matriarch.cli import modes, terminal
 from matriarch.cli.backup_options import BackupOptions
 from matriarch.cli.options import StoreOptions
 from matriarch.cli.project import files
-from matriarch.cli.project.discovery import FoundDatabase, find_database
+from matriarch.cli.project.candidates import Candidate
+from matriarch.cli.project.choice import choose_database, require_published_port
 from matriarch.cli.project.earlier_backups import EarlierBackups, describe_next_steps, read_earlier_backups
 from matriarch.cli.settings import stores
 from matriarch.cli.settings.project import PRIVATE_FOLDER, PROJECT_FILE, DatabaseChoice, Project
+from matriarch.cli.settings.sources.reference import Reference, resolve
 from matriarch.cli.standalone.backups.create import back_up
 from matriarch.cli.standalone.context import StoreAccess, create_directory
 from matriarch.cli.terminal import note, printable, usage, warn
 from matriarch.common.database_url import is_sqlite_url, sqlite_path, unwrap_url
 from matriarch.common.errors import MatriarchError, Refused
 from matriarch.common.reasons import Reason
-from matriarch.migrations.project_tool import ProjectTool, detect_tool
+from matriarch.migrations.project_tool import detect_tool, detect_tools, tool_in
 from matriarch.repository import catalog
 from matriarch.repository.spec import StoreSpec
 from matriarch.sql.server import NoDatabase, Server, choose_server
@@ -50,15 +52,18 @@ class _Additions:
     private: list[Path] = field(default_factory=list)  # other paths to keep out of Git
 
 
-def set_up(url: str | None, store: str | None, *, yes: bool) -> None:
+def set_up(url: str | None, source: str | None, store: str | None, *, yes: bool) -> None:
+    if url and source:
+        usage("Give either --url or --from.")
     project = Project.find()
-    if project.root != Path.cwd() and (url or detect_tool(Path.cwd())):  # another application in the same repository
+    if project.root != Path.cwd() and (url or source or _is_another_application(project)):
         project = Project(Path.cwd())
     with contextlib.chdir(project.root):
         additions = _Additions()
-        tool = detect_tool(project.root)
-        database = _plan_database(project, url, tool, additions)
-        _plan_migrations(project, tool, additions)
+        found = _plan_database(project, _given_database(project, url, source), additions)
+        database = DatabaseChoice(found.url)
+        project = project.with_file(str(found.file))
+        _plan_migrations(project, found, additions)
         specs = _plan_stores(project, store, additions)
         earlier = read_earlier_backups(specs, must_respond=project.is_initialized)
         key = _plan_key(project, earlier, additions)
@@ -86,33 +91,63 @@ def set_up(url: str | None, store: str | None, *, yes: bool) -> None:
         note(_NEXT)
 
 
-def _plan_database(project: Project, url: str | None, tool: ProjectTool | None, new: _Additions) -> DatabaseChoice:
+def _is_another_application(project: Project) -> bool:
+    """Return whether the working directory, which is below the project, needs settings of its own."""
+    here = Path.cwd()
+    tool = detect_tool(project.root)
+    if tool is None or project.root / tool.folder != here:
+        return tool_in(here) is not None
+    source = project.root / (project.get("DATABASE_FROM") or "")
+    return (here / ".env").is_file() and not source.is_relative_to(here)
+
+
+def _given_database(project: Project, url: str | None, source: str | None) -> Candidate | None:
+    if source is not None:
+        reference = Reference.parse(source)
+        return Candidate(resolve(project.root, reference), str(reference), reference=reference)
     modes.is_sqlite(url)  # This explains a file name without `file:`.
-    setting = project.lookup("DATABASE_URL_FILE")
-    saved = project.database(None, quiet=True) if project.is_initialized or setting else None
+    return Candidate(url, "--url") if url else None
+
+
+def _plan_database(project: Project, given: Candidate | None, new: _Additions) -> Candidate:
+    url_file = project.lookup("DATABASE_URL_FILE")
+    saved = project.database(None, quiet=True) if project.is_initialized or url_file else None
     if saved is not None:
-        found = FoundDatabase(saved.url, saved.file or "the environment")
+        found = Candidate(saved.url, saved.file or "the environment")
+        if given is not None and given.identity != found.identity:
+            usage(f"The saved settings name {saved.address}, and are not overwritten. Edit {PROJECT_FILE}.")
+    elif project.is_initialized and url_file is None:
+        project.database(None)  # This reports why DATABASE_FROM cannot be followed.
+        expected = project.get("DATABASE_FROM") or "DATABASE_URL in .env"
+        usage(f"The database is not set. Set {expected}, or edit {PROJECT_FILE}. Then run `matriarch init` again.")
     else:
-        found = (FoundDatabase(url, "--url") if url else find_database(project.root, tool)) or usage(
-            "No database was found in DATABASE_URL, .env, or the settings of Prisma, Django or Alembic. Run the "
-            "command in your project's folder, or add --url file:./dev.db or --url postgresql://user@host/database."
-        )
-    database = DatabaseChoice(found.url)
-    is_another = url is not None and DatabaseChoice(url).address != database.address
-    if is_another or (project.is_initialized and saved is None and setting is None):
-        usage(f"The saved settings are not overwritten. Set DATABASE_URL in .env, or edit {PROJECT_FILE}.")
-    note(printable(f"Database:   {database.address}, from {found.origin}"))
-    is_unnamed = saved is None and found.variable is None and setting is None
-    if is_unnamed and url is None and re.fullmatch(r"sqlite:\./[-\w./]+", relative := _portable(found.url)):
-        new.settings["DATABASE_URL"] = f"${{DATABASE_URL:-{relative}}}"  # It is no secret, and a fresh clone needs it.
-    elif saved is None and (found.variable is None or setting is not None):
-        path = project.path(setting) if setting else PRIVATE_FOLDER / "database-url"
-        new.secrets[path], new.settings["DATABASE_URL_FILE"] = _portable(found.url), files.quote_value(str(path))
-    elif found.variable not in (None, "DATABASE_URL"):
-        new.settings["DATABASE_URL"] = f"${{{found.variable}:-}}"
+        found = given or choose_database(project.root, detect_tool(project.root))
+        require_published_port(project.root, found)
+    note(printable(f"Database:   {DatabaseChoice(found.url).address}, from {found.origin}"))
+    if saved is None:
+        _plan_database_setting(project, found, new, is_given=given is not None)
     if os.environ.get("DATABASE_URL") and os.environ["DATABASE_URL"].strip() != found.url:
         warn("The exported DATABASE_URL overrides the saved database. Unset it before the next command.")
-    return database
+    return found
+
+
+def _plan_database_setting(project: Project, found: Candidate, new: _Additions, *, is_given: bool) -> None:
+    """Refer to the application's setting. Save a copy only if later commands could not read that."""
+    url_file = project.lookup("DATABASE_URL_FILE")
+    url = _portable(found.url)
+    if url_file is None and found.reference is not None:
+        new.settings["DATABASE_FROM"] = files.quote_value(str(found.reference))
+        if DatabaseChoice(resolve(project.root, found.reference)).identity != found.identity:
+            warn(f"Exported variables override {found.reference}. Unset them before the next command.")
+    elif url_file is None and not is_given and re.fullmatch(r"sqlite:\./[-\w./]+", url):
+        # The path is no secret, and a fresh clone needs it. A DATABASE_URL that is added later replaces it.
+        passed_over = project.lookup("DATABASE_URL")
+        new.settings["DATABASE_URL"] = url if passed_over and passed_over.file else f"${{DATABASE_URL:-{url}}}"
+    else:
+        path = project.path(url_file) if url_file else PRIVATE_FOLDER / "database-url"
+        new.secrets[path] = url
+        new.settings["DATABASE_URL_FILE"] = files.quote_value(str(path))
+        note(printable(f"            Its URL is copied to {path}. Edit that file if the URL changes."))
 
 
 def _check_database(url: str, *, has_backups: bool) -> bool:
@@ -149,10 +184,15 @@ def _portable(url: str) -> str:
     return f"sqlite:./{path.relative_to(Path.cwd())}" if path.is_relative_to(Path.cwd()) else f"file:{path}"
 
 
-def _plan_migrations(project: Project, tool: ProjectTool | None, new: _Additions) -> None:
-    note(f"Migrations: {tool.name if tool else 'none found'}")
-    if tool is not None and tool.migrations is not None and (project.root / tool.migrations).is_dir():
-        new.settings |= {"MATRIARCH_TOOL": tool.tool, "MATRIARCH_MIGRATIONS": str(tool.migrations)}
+def _plan_migrations(project: Project, database: Candidate, new: _Additions) -> None:
+    tools = detect_tools(project.root)
+    tools = [tool for tool in tools if database.file.is_relative_to(tool.folder)] or tools
+    note(printable(f"Migrations: {', '.join(tool.label for tool in tools) or 'none found'}"))
+    if len(tools) > 1:
+        note(f"            To choose one, set MATRIARCH_MIGRATIONS and MATRIARCH_TOOL in {PROJECT_FILE}.")
+    elif tools and tools[0].migrations is not None and (project.root / tools[0].migrations).is_dir():
+        new.settings["MATRIARCH_TOOL"] = tools[0].tool
+        new.settings["MATRIARCH_MIGRATIONS"] = files.quote_value(str(tools[0].migrations))
 
 
 def _plan_stores(project: Project, flag: str | None, new: _Additions) -> tuple[StoreSpec, ...]:

@@ -10,10 +10,11 @@ import codecs
 import json
 import re
 from collections import ChainMap
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Container, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 
 from matriarch.cli.settings.variables import PREFIXES, bad_value
+from matriarch.common.database_variables import standard_url
 
 _ASSIGNMENT = re.compile(r"[^\S\n]*(?:export[^\S\n]+)?([A-Za-z_][\w.-]*)[^\S\n]*(?:=|:(?=\s))([^\S\n]*)")
 _END = r"[^\S\n]*;?[^\S\n]*(?:#.*)?$"
@@ -26,6 +27,8 @@ _QUOTED = {
 }
 _JSON_START = re.compile(r"[\"]?(?=\[\s*[{\]])")
 _SUBSTITUTION = re.compile(r"\\(?P<escaped>[\"\\$n])|\$\{(?P<name>\w+)(?::?-(?P<default>[^}]*))?\}|\$[({]")
+_BARE_REFERENCE = re.compile(r"\$\{[^}]*\}|(?<![\\$])\$(?P<name>[A-Za-z]\w*)")
+_PASSWORD = re.compile(r"://(?:\$\{[^}]*\}|[^:/])*:(.*)@|password=([^&]*)", re.IGNORECASE)
 _UNDECODABLE = re.compile("[\0\ufffd]")
 
 
@@ -65,9 +68,9 @@ def read_variables(
     earlier: dict[str, str] = {}
     scope = ChainMap(dict(environment), earlier) if environment_wins else ChainMap(earlier, dict(environment))
     for path, content in files:
-        for found in _assignments(_decode(content)):
+        for found in _assignments(decode(content)):
             name = found.name.upper() if found.name.upper().startswith(PREFIXES) else found.name
-            if (value := _expand(found, scope)) is not None:
+            if (value := _expand(found, scope, earlier)) is not None:
                 earlier[name] = value
             has_bare_hash = not found.quote and "#" in (found.value or "")
             yield Variable(name, value or "", path, found.line, _problem(found, value), has_bare_hash)
@@ -102,7 +105,7 @@ def _problem(found: _Assignment, value: str | None) -> str | None:
     return "is not valid UTF-8. Save the file as UTF-8." if _UNDECODABLE.search(value) else None
 
 
-def _decode(content: bytes) -> str:
+def decode(content: bytes) -> str:
     if content.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)):
         encoding = "utf-16"
     elif 0 in content[:2]:
@@ -151,7 +154,7 @@ def _line_end(text: str, start: int) -> int:
     return len(text) if end < 0 else end
 
 
-def _expand(found: _Assignment, variables: Mapping[str, str]) -> str | None:
+def _expand(found: _Assignment, variables: Mapping[str, str], in_files: Container[str]) -> str | None:
     """Resolve escapes and references. Return None if that is impossible, so that no reference becomes a passphrase."""
     if found.value is None or found.quote not in ("", '"'):
         return found.value
@@ -165,6 +168,29 @@ def _expand(found: _Assignment, variables: Mapping[str, str]) -> str | None:
     try:
         if whole := re.fullmatch(r"\$([A-Za-z_]\w*)", found.value):
             return variables[whole[1]]
-        return _SUBSTITUTION.sub(substitute, found.value)
+        return _SUBSTITUTION.sub(substitute, _add_braces(found.value, variables, in_files))
     except KeyError:
         return None
+
+
+def _add_braces(text: str, variables: Container[str], in_files: Container[str]) -> str:
+    """In a database URL, turn `$NAME` into `${NAME}` if that variable is set.
+
+    A password may contain a literal `$`, as in `pa$USER`. It is a reference only as a whole, and only to a variable
+    that the files define or whose name suggests a password.
+    """
+    if standard_url(text) is None:
+        return text
+    passwords = [found.span(found.lastindex or 0) for found in _PASSWORD.finditer(text)]
+
+    def rewrite(match: re.Match[str]) -> str:
+        name = match["name"]
+        if name is None or name not in variables:
+            return match[0]
+        if any(start <= match.start() < end for start, end in passwords):
+            is_meant = name in in_files or re.search("PASS|SECRET|_PW", name)
+            if match.span() not in passwords or not is_meant:
+                return match[0]
+        return "${" + name + "}"
+
+    return _BARE_REFERENCE.sub(rewrite, text)

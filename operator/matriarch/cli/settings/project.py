@@ -1,7 +1,8 @@
 """Find a command's settings: the environment, then the project's `matriarch.env`, then the application's `.env`.
 
 Flags come before all three. `.env` was written for the application, so in a folder without `matriarch.env` it only
-supplies what a command could not run without. Nothing is copied into the process's environment.
+supplies what a command could not run without. The dotenv file that DATABASE_FROM names overrides `.env`. Nothing is
+copied into the process's environment.
 """
 
 from __future__ import annotations
@@ -16,6 +17,7 @@ from pathlib import Path
 from typing import Literal
 
 from matriarch.cli.settings.env_file import Variable, read_variables
+from matriarch.cli.settings.sources.dotenv import MAX_FILE_BYTES, is_dotenv, read_values
 from matriarch.cli.settings.variables import bad_value, quoted
 from matriarch.cli.terminal import note, printable, usage, warn
 from matriarch.common.database_url import is_sqlite_url, sqlite_path
@@ -24,9 +26,17 @@ from matriarch.common.errors import Refused
 PROJECT_FILE = "matriarch.env"
 PRIVATE_FOLDER = Path(".matriarch")
 """Holds what must stay out of Git: the key, the local store, and a URL that may have a password."""
-PROJECT_NAMES = frozenset({"DATABASE_URL", "DATABASE_URL_FILE", "MATRIARCH_MIGRATIONS", "MATRIARCH_TOOL"})
+DATABASE_NAMES = ("DATABASE_URL", "DATABASE_FROM", "DATABASE_URL_FILE")
+PROJECT_NAMES = frozenset({*DATABASE_NAMES, "MATRIARCH_MIGRATIONS", "MATRIARCH_TOOL"})
 NO_DATABASE = "No database is given. Run `matriarch init` in your project, add --url, or export DATABASE_URL."
-_MAX_FILE_BYTES = 1 << 20
+
+
+@dataclass(frozen=True, slots=True)
+class DatabaseIdentity:
+    """Equal for the usual spellings of one database's URL."""
+
+    server: str  # empty for SQLite
+    name: str
 
 
 @dataclass(frozen=True, slots=True)
@@ -44,6 +54,18 @@ class DatabaseChoice:
 
         server = Server.from_url(self.url)
         return f"{server.address}/{server.database or ''}"
+
+    @property
+    def identity(self) -> DatabaseIdentity:
+        if is_sqlite_url(self.url):
+            return DatabaseIdentity("", os.path.realpath(sqlite_path(self.url)))
+        from matriarch.sql.url import parse_url
+
+        settings = parse_url(self.url).settings
+        host = settings.get("host", "")
+        if host in ("", "127.0.0.1", "::1"):
+            host = "localhost"
+        return DatabaseIdentity(f"{host}:{settings.get('port', '5432')}", settings.get("dbname", ""))
 
     @property
     def names(self) -> list[str]:
@@ -79,10 +101,22 @@ class Project:
         """Return the settings for a command line that is complete without `.env`."""
         return self if self.is_initialized else replace(self, env_files=())
 
+    def with_file(self, name: str) -> Project:
+        """Also read the file that has the application's database, if it is a dotenv file."""
+        if name in self.env_files or not is_dotenv(Path(name).name):
+            return self
+        return replace(self, env_files=(*self.env_files, name))
+
     @cached_property
     def _from_files(self) -> list[dict[str, Variable]]:
+        layers = self._read_files(self.env_files)
+        if self.is_initialized and layers and (source := layers[0].get("DATABASE_FROM")):
+            return self._read_files(self.with_file(source.text.partition(":")[0]).env_files)
+        return layers
+
+    def _read_files(self, env_files: Iterable[str]) -> list[dict[str, Variable]]:
         contents = []
-        for name in (*self.env_files, *([PROJECT_FILE] if self.is_initialized else [])):
+        for name in (*env_files, *([PROJECT_FILE] if self.is_initialized else [])):
             try:
                 if (self.root / name).is_file():  # `.env` is also a common name for a virtual environment.
                     contents.append((name, read_file(self.root / name)))
@@ -126,8 +160,10 @@ class Project:
         """Return the database of --url or of the settings, and report one that comes from a file."""
         if url := flag or os.environ.get("DATABASE_URL"):
             return DatabaseChoice(url)
-        if (found := self.lookup("DATABASE_URL", "DATABASE_URL_FILE")) is None:
+        if (found := self.lookup(*DATABASE_NAMES)) is None:
             return None
+        if found.name == "DATABASE_FROM":
+            return self._follow(found.value.strip(), quiet=quiet)
         url = found.value.strip()
         file = found.file
         if found.name == "DATABASE_URL_FILE":
@@ -142,12 +178,58 @@ class Project:
                 with contextlib.chdir(self.root):
                     url = f"file:{sqlite_path(url)}"
             choice = DatabaseChoice(url, file)
-            address = choice.address
+            _ = choice.address
         except Refused as error:
             raise Refused(f"DATABASE_URL in {file}: {error}", reason=error.reason) from None
         if not quiet:
-            note(printable(f"using the database {address} from {file}"))
+            self._announce(choice, "DATABASE_URL", Path(".env.local"))
         return choice
+
+    def _follow(self, text: str, *, quiet: bool) -> DatabaseChoice | None:
+        from matriarch.cli.settings.sources.reference import Reference, resolve
+
+        reference = Reference.parse(text)
+        try:
+            choice = DatabaseChoice(resolve(self.root, reference), str(reference))
+        except Refused as error:  # as in a fresh clone
+            if not quiet:
+                warn(f"DATABASE_FROM is {reference}. {error} Correct that, or export DATABASE_URL.")
+            return None
+        if quiet:
+            return choice
+        if reference.file.name == ".env":
+            self._announce(choice, reference.key, reference.file.with_name(".env.local"))
+        elif is_dotenv(reference.file.name):
+            self._announce(choice, reference.key, Path(f"{reference.file}.local"))
+        else:
+            self._announce(choice, "DATABASE_URL", Path(".env"))
+        return choice
+
+    def _announce(self, choice: DatabaseChoice, variable: str, overriding_file: Path) -> None:
+        """Name the database, and warn if a file that applications prefer names another one."""
+        note(printable(f"using the database {choice.address} from {choice.file}"))
+        if not os.path.lexists(self.root / overriding_file):
+            return
+        from matriarch.cli.settings.sources.reference import Reference, resolve
+
+        reference = Reference(overriding_file, variable)
+        with contextlib.suppress(Refused):
+            other = DatabaseChoice(resolve(self.root, reference))
+            if other.identity != choice.identity:
+                warn(
+                    f"{overriding_file} names another database, {other.address}. If the application uses that one, "
+                    f"make DATABASE_FROM={reference} the only DATABASE_ setting in {PROJECT_FILE}."
+                )
+
+    def application_variables(self, folder: Path) -> list[dict[str, str]]:
+        """Return the variables of each dotenv file in the root and in `folder`, on top of the `.env` beside it."""
+        found = []
+        for place in dict.fromkeys((self.root, self.root / "prisma", folder.absolute())):
+            for path in sorted(place.glob("*")):
+                if is_dotenv(path.name):
+                    with contextlib.suppress(OSError):
+                        found.append(read_values(place / ".env", path))
+        return found
 
     def require_database(self, flag: str | None) -> DatabaseChoice:
         return self.database(flag) or usage(NO_DATABASE)
@@ -189,8 +271,8 @@ class Project:
 def read_file(path: Path) -> bytes:
     """Read a settings file. Raises OSError and Refused."""
     with path.open("rb") as file:
-        content = file.read(_MAX_FILE_BYTES + 1)
-    if len(content) > _MAX_FILE_BYTES:
+        content = file.read(MAX_FILE_BYTES + 1)
+    if len(content) > MAX_FILE_BYTES:
         raise Refused(f"{path} is larger than 1 MiB, so it is not a settings file. Check the path.", reason="Usage")
     return content
 

@@ -8,8 +8,9 @@ from pathlib import Path
 import pytest
 
 from dev.host import run as run_program
-from matriarch.cli.project.discovery import django_url, find_database
+from matriarch.cli.project.choice import choose_database
 from matriarch.cli.settings.project import Project
+from matriarch.cli.settings.sources.django import django_url
 from matriarch.cli.terminal import Exit
 from matriarch.sql.url import parse_url
 from tests.sqlite.support import NOTES, execute, query
@@ -117,7 +118,7 @@ def test_a_copy_of_the_folder_has_its_own_database(tmp_path_factory, monkeypatch
 def test_the_database_is_found_in_the_settings_of_a_tool(files, tmp_path):
     for name, text in files.items():
         Path(name).write_text(text)
-    assert find_database(tmp_path, None).url == "file:a.db"
+    assert choose_database(tmp_path, None).url.endswith("/a.db")
 
 
 @pytest.mark.parametrize("host", ["db", "/run/postgresql", "::1", ""])

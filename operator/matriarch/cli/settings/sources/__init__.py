@@ -1,0 +1,1 @@
+"""Read the files in which an application names its database."""

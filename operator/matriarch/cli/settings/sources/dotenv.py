@@ -1,0 +1,54 @@
+"""Read `.env` and its relatives, such as `.env.local` and `app.env`, as the application sees them."""
+
+from __future__ import annotations
+
+import os
+import re
+from pathlib import Path
+
+from matriarch.cli.settings.env_file import Variable, read_variables
+from matriarch.common.database_variables import DatabaseSetting, find_settings
+
+MAX_FILE_BYTES = 1 << 20
+_DOTENV = re.compile(r"\.env([.-].+)?|.+\.env|\.envrc|\.flaskenv|\.dev\.vars")
+_NOT_IN_USE = re.compile(r"example|sample|templ|\.(dist|tpl|bak|backup|old|orig|save|swp)\b|~$|^matriarch\.env$")
+
+
+def is_dotenv(name: str) -> bool:
+    return bool(_DOTENV.fullmatch(name)) and not _NOT_IN_USE.search(name)
+
+
+def read_content(path: Path) -> bytes:
+    """Return an application's settings file, or nothing if there is none. Raises OSError."""
+    if not path.is_file():  # `.env` is also a common name for a virtual environment.
+        return b""
+    with path.open("rb") as file:
+        return file.read(MAX_FILE_BYTES)
+
+
+def read_layers(*paths: Path) -> dict[str, Variable]:
+    """Return the variables of these files, of which the last one wins."""
+    contents = [(os.path.relpath(path), read_content(path)) for path in dict.fromkeys(paths)]
+    return {each.name: each for each in read_variables(contents, os.environ, environment_wins=True)}
+
+
+def read_values(*paths: Path) -> dict[str, str]:
+    return {name: each.text for name, each in read_layers(*paths).items()}
+
+
+def read_dotenv(path: Path, *, with_exported: bool) -> list[DatabaseSetting]:
+    """Return the settings that this file contributes to. Those with an unreadable line are left out.
+
+    `.env.production.local` builds on `.env.production`, and both build on `.env`.
+    """
+    variables = read_layers(path.with_name(".env"), path.with_name(path.name.removesuffix(".local")), path)
+    own = {name for name, each in variables.items() if each.file == os.path.relpath(path)}
+    if with_exported:
+        variables |= {name: Variable(name, os.environ[name]) for name in variables if os.environ.get(name)}
+    # An unreadable piece must stay in its group. Without it, libpq's default could lead to another database.
+    settings = find_settings({name: "unreadable" if each.problem else each.text for name, each in variables.items()})
+    return [
+        each
+        for each in settings
+        if not own.isdisjoint(each.names.values()) and not any(variables[name].problem for name in each.names.values())
+    ]
