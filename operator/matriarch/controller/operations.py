@@ -14,7 +14,7 @@ from weakref import WeakValueDictionary
 from matriarch.api.cluster.topology import has_members
 from matriarch.controller.env import Env
 from matriarch.decide.online_import.holds import hold, side_of
-from matriarch.decide.operations.holder import Operation
+from matriarch.decide.operations.holder import Operation, OperationKind
 from matriarch.decide.operations.resources import inherited, operations_of
 from matriarch.decide.verdict import Verdict
 from matriarch.kube.client import Object
@@ -42,9 +42,9 @@ async def admission(
         yield found
 
 
-async def import_hold(env: Env, namespace: str, cluster: str, *, only_if_closed: bool = False) -> Verdict | None:
-    """Return why an Import holds the cluster, if one does."""
-    return hold(await list_if_installed(env.kube, "Import", namespace), cluster, only_if_closed=only_if_closed)
+async def import_hold(env: Env, namespace: str, cluster: str, kind: OperationKind) -> Verdict | None:
+    """Return why an operation of this kind must wait for an Import, if it must."""
+    return hold(await list_if_installed(env.kube, "Import", namespace), cluster, kind)
 
 
 async def list_for_cluster(env: Env, kind: str, namespace: str, cluster: str) -> list[Object]:

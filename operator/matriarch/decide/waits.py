@@ -20,6 +20,7 @@ from matriarch.decide.jobs import (
     time_without_pod,
     why_failed,
 )
+from matriarch.decide.operations.states import OperationState
 from matriarch.decide.verdict import Verdict
 
 
@@ -59,7 +60,7 @@ def await_job(
     if job.state is JobState.ACTIVE:
         if start_within is not None and time_without_pod(job, active_at, now) > start_within:
             message = f"The {what} did not start within {start_within // timedelta(minutes=1)} minutes. {job.waiting}"
-            return Awaited(WaitState.NOT_STARTED, "PodWaiting", message.strip())
+            return Awaited(WaitState.NOT_STARTED, OperationState.POD_WAITING, message.strip())
         return Awaited(WaitState.RUNNING, message=job.waiting)
     if needs_result and result is not None:
         return Awaited(WaitState.SUCCEEDED if result.ok else WaitState.FAILED, result.reason, result.message)
@@ -71,7 +72,7 @@ def await_job(
 def delay_verdict(job: JobFacts, result: Result | None, what: str) -> Verdict | None:
     """Return why a running Job is behind, if its Pod does not start or an attempt has failed."""
     if job.waiting:
-        return Verdict.working("PodWaiting", job.waiting)
+        return Verdict.working(OperationState.POD_WAITING, job.waiting)
     cause = out_of_memory_message(what) if job.out_of_memory else result and (result.message or result.reason)
     return Verdict.working("Retrying", f"Retrying after a failed attempt: {cause}") if cause else None
 

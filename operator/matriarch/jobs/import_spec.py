@@ -5,6 +5,8 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from typing import Any
 
+from matriarch.decide.operations.states import OperationState
+
 CONFIG_KEY = "config.json"
 REQUEST_KEY = "request.json"
 REPORT_KEY = "report.json"
@@ -81,7 +83,7 @@ class Report:
 
     request: str = ""  # the ID of the request that the verdict refers to
     readiness: str = "Working"
-    reason: str = "Starting"
+    reason: str = OperationState.STARTING
     message: str = "The worker is starting."
     status: dict[str, Any] = field(default_factory=dict)  # fields of the resource's status
     needs_cleanup: bool = False  # stored before the first change to a server

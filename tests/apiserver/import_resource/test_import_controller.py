@@ -15,6 +15,7 @@ from matriarch.controller.operations import import_hold
 from matriarch.controller.queue import Key
 from matriarch.controller.reconcile import RECONCILERS
 from matriarch.controller.role.reconcile import ROLES_OF_CLUSTER
+from matriarch.decide.operations.holder import MIGRATION
 from matriarch.jobs.import_spec import Report
 from matriarch.kube import kinds
 from tests.apiserver.backup_world import condition, events
@@ -72,7 +73,8 @@ async def test_the_life_of_an_import_between_clusters(imports, world):
     assert "hunter" not in json.dumps([deployment, target, await imports.get()])
     assert [await imports.get(kind, "shop-import") for kind in ("Secret", "Deployment")] == [None, None]
     assert [await imports.route("old"), await imports.route("orders")] == [forward, None]
-    assert [bool(await import_hold(world.env, world.namespace, name)) for name in ("old", "orders")] == [True, False]
+    assert await import_hold(world.env, world.namespace, "old", MIGRATION)
+    assert not await import_hold(world.env, world.namespace, "orders", MIGRATION)
 
     await imports.delete()
     await imports.create(stage="Finished")  # as a GitOps tool does
@@ -175,4 +177,4 @@ async def test_deletion_waits_for_the_worker_but_not_for_ever(imports, world):
 
 async def test_nothing_is_held_without_the_crd(world, monkeypatch):
     monkeypatch.setitem(kinds.KINDS, "Import", kinds.Kind("Import", kinds.GROUP, kinds.VERSION, "uninstalled"))
-    assert await import_hold(world.env, world.namespace, "orders") is None
+    assert await import_hold(world.env, world.namespace, "orders", MIGRATION) is None

@@ -6,6 +6,15 @@ import pytest
 
 from matriarch.decide.online_import.holds import hold
 from matriarch.decide.online_import.stages import DELETED, ImportFacts, next_step
+from matriarch.decide.operations.holder import (
+    DECLARATIONS,
+    LIVE_RESTORE,
+    MAINTENANCE,
+    MIGRATION,
+    RESTORE,
+    SEARCH,
+    UPGRADE,
+)
 from matriarch.decide.verdict import Readiness, Verdict
 from matriarch.online_import.model import Phase
 
@@ -57,5 +66,7 @@ def test_held_clusters(stage, status, schema, rows):
     spec = {"cluster": "new", "source": {"cluster": "old"}, "stage": stage}
     imports = [{"metadata": {"name": "shop"}, "spec": spec, "status": status}]
     clusters = ("old", "new", "other")
-    assert [name for name in clusters if hold(imports, name)] == schema
-    assert [name for name in clusters if hold(imports, name, only_if_closed=True)] == rows
+    for kind in (RESTORE, MIGRATION, UPGRADE, DECLARATIONS):
+        assert [name for name in clusters if hold(imports, name, kind)] == schema
+    for kind in (LIVE_RESTORE, MAINTENANCE, SEARCH):
+        assert [name for name in clusters if hold(imports, name, kind)] == rows

@@ -11,10 +11,14 @@ from hypothesis import strategies as st
 from matriarch.decide.operations.holder import (
     ALL,
     BACKUP,
+    DECLARATIONS,
     HIBERNATION,
+    IMPORT_CLOSED,
+    IMPORT_WRITABLE,
     MIGRATION,
     RESTORE,
     ROLLOUT,
+    SEARCH,
     STOPS,
     Operation,
     OperationKind,
@@ -24,6 +28,8 @@ from matriarch.decide.operations.resources import inherited, operations_of
 from matriarch.decide.restore.facts import RestoreStep
 from tests.unit.support.backups_namespace import NOW, make
 
+# test_import_stages.py covers the other kinds.
+QUEUED_KINDS = [kind for kind in OperationKind if kind not in (DECLARATIONS, SEARCH, IMPORT_WRITABLE, IMPORT_CLOSED)]
 RECENT = NOW.isoformat()
 OLD = (NOW - timedelta(hours=1)).isoformat()
 
@@ -93,13 +99,13 @@ STATES = {
 
 
 def waiting_kinds(operations):
-    return {kind for kind in OperationKind if find_holder(Operation(kind, "second", NOW), operations)}
+    return {kind for kind in QUEUED_KINDS if find_holder(Operation(kind, "second", NOW), operations)}
 
 
 @pytest.mark.parametrize("state", STATES)
 def test_every_pair(state):
     marks, first = STATES[state]
-    expected = {kind for kind, mark in zip(OperationKind, marks.replace(" ", ""), strict=True) if mark == "x"}
+    expected = {kind for kind, mark in zip(QUEUED_KINDS, marks.replace(" ", ""), strict=True) if mark == "x"}
     assert waiting_kinds(operations_of([first], NOW)) == expected
     failed = first | {"status": first["status"] | {"phase": "Failed"}}
     deleted = first | {"metadata": first["metadata"] | {"deletionTimestamp": RECENT}}

@@ -11,6 +11,7 @@ import pytest
 
 from dev.host import PROJECT
 from matriarch.decide.instance.replica_repair import Fault
+from matriarch.decide.operations.states import OperationState
 
 ROOT = PROJECT
 PAGE = (ROOT / "docs/reference/conditions.md").read_text()
@@ -45,7 +46,9 @@ def _reasons_in(node: ast.AST) -> Iterator[str]:
 EVENTS = {"SwitchedOver", "SwitchoverAborted", "BackupComplete", "RestoreComplete"}
 
 
-@pytest.mark.parametrize("reason", sorted({*reasons(), *get_args(Fault)} - EVENTS - {"Invalid"}))
+@pytest.mark.parametrize(
+    "reason", sorted({*reasons(), *get_args(Fault), *map(str, OperationState)} - EVENTS - {"Invalid"})
+)
 def test_reason_is_documented(reason: str) -> None:
     assert f"`{reason}`" in PAGE
 

@@ -25,6 +25,7 @@ from matriarch.decide.backup.auto_archive import AutoArchiveFacts, AutoArchiveSt
 from matriarch.decide.backup.auto_archive import store as goes_to
 from matriarch.decide.jobs import check_dependencies
 from matriarch.decide.objects import annotations_of, parse_time, rfc3339, without_none
+from matriarch.decide.operations.states import OperationState
 from matriarch.decide.verdict import Verdict
 from matriarch.kube.client import Object
 from matriarch.resources import names
@@ -116,7 +117,7 @@ async def wait_for_archive(
     message = "Waiting for WAL archiving to start, so that no WAL is missing after this backup."
     if _outdated(cluster):
         message += " Pods are being replaced to enable it, which may take a few minutes."
-    return Verdict.working("ArchiveBegins", message)
+    return Verdict.working(OperationState.ARCHIVE_BEGINS, message)
 
 
 def abandon_reason(cluster: DatabaseCluster) -> str:

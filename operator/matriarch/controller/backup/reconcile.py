@@ -37,6 +37,7 @@ from matriarch.controller.writes import apply_status
 from matriarch.decide.backup.plan import BackupFacts, BackupPlan, ClusterFacts, plan_backup, refused
 from matriarch.decide.jobs import JobDependency, Phase
 from matriarch.decide.objects import annotations_of, labels_of, parse_time, rfc3339, status_of
+from matriarch.decide.operations.states import OperationState
 from matriarch.decide.sqlite.backup import unsupported_option
 from matriarch.decide.verdict import Verdict
 from matriarch.kube.client import Object
@@ -262,7 +263,8 @@ async def _record_events(env: Env, backup: Object, plan: BackupPlan) -> None:
     elif plan.phase is Phase.COMPLETE:
         await env.recorder.record(backup, "BackupComplete", plan.verdict.message, kind="Normal")
     elif plan.phase is Phase.FAILED or (
-        plan.phase is Phase.PENDING and plan.verdict.reason not in ("Queued", "ClusterNotReady", "ArchiveBegins")
+        plan.phase is Phase.PENDING
+        and plan.verdict.reason not in ("Queued", "ClusterNotReady", OperationState.ARCHIVE_BEGINS)
     ):
         await env.recorder.record(backup, plan.verdict.reason, plan.verdict.message, kind="Warning")
 

@@ -24,6 +24,7 @@ from matriarch.decide.database.libraries import use_conflict
 from matriarch.decide.database.plan import Pending
 from matriarch.decide.database.report import Outcome, overall_verdict
 from matriarch.decide.objects import has_finalizer
+from matriarch.decide.operations.holder import DECLARATIONS
 from matriarch.decide.verdict import Readiness, Verdict
 from matriarch.kube.client import Object
 
@@ -79,7 +80,9 @@ async def _apply(env: Env, found: Object, stored_cluster: Object) -> Outcome:
         or await not_writable(cluster, env)
     ):
         return _blocked(obstacle)
-    if desired.is_application_database and (held := await import_hold(env, cluster.metadata.namespace, cluster.name)):
+    if desired.is_application_database and (
+        held := await import_hold(env, cluster.metadata.namespace, cluster.name, DECLARATIONS)
+    ):
         return _blocked(held)
     if database.spec.deletion_policy == "Delete" and not desired.is_application_database:
         await set_finalizer(env, found, FINALIZER, present=True)

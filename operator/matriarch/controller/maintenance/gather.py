@@ -88,7 +88,7 @@ async def _interruption(schedule: MaintenanceSchedule, cluster: BackupContext, e
         return Verdict.stalled("UnsupportedTopology", message)
     if cluster.hibernates:
         return Verdict.ready("ClusterHibernated", f"DatabaseCluster {name} is hibernated.")
-    if held := await import_hold(env, cluster.namespace, name, only_if_closed=True):
+    if held := await import_hold(env, cluster.namespace, name, MAINTENANCE):
         return Verdict.ready(held.reason, held.message)
     return _held(
         schedule, cluster, [*cluster.restores, *await list_for_cluster(env, "Migration", cluster.namespace, name)]

@@ -105,5 +105,5 @@ async def _awaited_import(view: ClusterView, version: str, step: UpgradeStep | N
     b = view.blueprint
     if step is not None or int(version) <= int(b.defaults.version):
         return ""
-    held = await import_hold(env, b.namespace, b.name)
+    held = await import_hold(env, b.namespace, b.name, UPGRADE)
     return held.message if held else ""

@@ -77,7 +77,7 @@ async def gather(migration: Migration, env: Env) -> Gathered:
         selector=spec.application_selector.match_labels if spec.application_selector else None,
         resolve=resolve if resolve != migration.status.resolved else None,
         obstacle=_obstacle(migration, cluster, config_map, holder)
-        or await import_hold(env, metadata.namespace, spec.cluster),
+        or await import_hold(env, metadata.namespace, spec.cluster, MIGRATION),
         awaited_extensions=await awaited_extensions(cluster, env),
         failed_migrations=tuple(history.failed or ()) if history is not None else (),
         cluster_exists=cluster.cluster is not None,

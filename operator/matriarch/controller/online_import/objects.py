@@ -15,6 +15,7 @@ from matriarch.controller.cluster.objects.drift import comparable, is_there
 from matriarch.controller.env import MANAGER, Env
 from matriarch.controller.online_import.credentials import ImportCredentials
 from matriarch.decide.objects import is_owned_by, labels_of, secret_data
+from matriarch.decide.operations.states import OperationState
 from matriarch.jobs.import_spec import CONFIG_KEY, REPORT_KEY, REQUEST_KEY, Config, Report, Request
 from matriarch.kube.client import Object
 from matriarch.postgres.import_route import ROUTE_KEY, Route, route_secret
@@ -86,7 +87,9 @@ class ImportObjects:
                 advice = f"Delete Import {other} once no client needs its route." if other else "Rename it."
                 raise Refused(f"{kind} {name} already exists. {advice}", reason="NameTaken")
             await self._env.kube.delete(kind, self._namespace, name, uid=found["metadata"]["uid"])
-            raise Unavailable("Replacing the objects of an earlier Import with this name.", reason="Starting")
+            raise Unavailable(
+                "Replacing the objects of an earlier Import with this name.", reason=OperationState.STARTING
+            )
         if not is_there(comparable(desired), found):
             await self._env.kube.apply(desired, manager=MANAGER)
 

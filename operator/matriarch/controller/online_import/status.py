@@ -13,6 +13,7 @@ from matriarch.controller.online_import.clusters import cluster_names
 from matriarch.controller.writes import apply_status, record_verdict
 from matriarch.decide.conditions import common_status, readiness_conditions
 from matriarch.decide.online_import.stages import PROGRESSING, RETRY
+from matriarch.decide.operations.states import OperationState
 from matriarch.decide.verdict import Readiness, Verdict
 from matriarch.jobs.import_spec import Report, Request
 from matriarch.kube.client import Object
@@ -26,7 +27,7 @@ def worker_verdict(name: str, report: Report | None, request: Request, now: date
         message = f"Waiting for the worker. If this lasts, see `kubectl describe pod -l {IMPORT_OF}={name}`."
         return Verdict.working("WorkerUnavailable", message)
     if report.request != request.id:
-        return Verdict.working("Starting", "Waiting for the worker to take up the request.")
+        return Verdict.working(OperationState.STARTING, "Waiting for the worker to take up the request.")
     return Verdict(Readiness(report.readiness), report.reason, report.message)
 
 

@@ -22,6 +22,7 @@ from matriarch.controller.sqlite.restore import read_sqlite_facts
 from matriarch.decide.backup.outcome import backup_outcome
 from matriarch.decide.jobs import JobDependency, Phase
 from matriarch.decide.objects import condition_of, parse_time, status_of
+from matriarch.decide.operations.holder import LIVE_RESTORE, RESTORE
 from matriarch.decide.operations.resources import parent_migration
 from matriarch.decide.restore.facts import (
     NO_JOB,
@@ -186,7 +187,7 @@ def _confirmed_cluster(restore: Restore) -> str | None:
 async def _import_refusal(context: BackupContext, mode: Mode, env: Env) -> Verdict | None:
     if not (mode.in_place or mode.is_live):
         return None
-    held = await import_hold(env, context.namespace, context.name, only_if_closed=mode.is_live)
+    held = await import_hold(env, context.namespace, context.name, LIVE_RESTORE if mode.is_live else RESTORE)
     message = f"An Import uses {context.name}, and its two sides would diverge. Finish or delete the Import first."
     return Verdict.stalled(held.reason, message) if held else None
 

@@ -25,6 +25,7 @@ from matriarch.controller.role.spec import Cluster, cluster_obstacle, desired_ro
 from matriarch.controller.role.status import RoleView, report
 from matriarch.controller.writes import set_finalizer
 from matriarch.decide.objects import has_finalizer
+from matriarch.decide.operations.holder import DECLARATIONS
 from matriarch.decide.verdict import Verdict
 from matriarch.kube.client import Object
 from matriarch.kube.errors import ApiError, NotFound
@@ -73,7 +74,7 @@ async def reconcile_cluster_roles(key: Key, env: Env) -> float | None:
         return None
     now = env.now().replace(microsecond=0)
     cluster = await env.kube.get("DatabaseCluster", key.namespace, key.name)
-    obstacle = cluster_obstacle(key.name, cluster) or await import_hold(env, key.namespace, key.name)
+    obstacle = cluster_obstacle(key.name, cluster) or await import_hold(env, key.namespace, key.name, DECLARATIONS)
     views = _resolve_claims([RoleView(found, DatabaseRole.model_validate(found)) for found in resources])
     can_drop = obstacle is None or obstacle.reason not in _NOTHING_TO_DROP
     await _for_each(

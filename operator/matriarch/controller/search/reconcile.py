@@ -28,6 +28,7 @@ from matriarch.controller.search.status import Observed, report
 from matriarch.controller.writes import set_finalizer
 from matriarch.decide.ha import lease_codec
 from matriarch.decide.objects import has_finalizer, labels_of
+from matriarch.decide.operations.holder import SEARCH
 from matriarch.decide.verdict import Readiness, Verdict
 from matriarch.kube.client import Object
 from matriarch.kube.errors import Forbidden, Invalid
@@ -95,7 +96,7 @@ async def _apply(env: Env, index: SearchIndex, stored: Object | None, observed: 
             await _remove(env, stored, source)
         message = f"{name} is a replica cluster. The table is copied when the cluster is promoted."
         raise Unavailable(message, reason="ClusterIsReplica")
-    if held := await import_hold(env, index.metadata.namespace, name, only_if_closed=True):
+    if held := await import_hold(env, index.metadata.namespace, name, SEARCH):
         with suppress(Unavailable, asyncpg.ReadOnlySQLTransactionError):  # without a worker, the slot would retain WAL
             await _remove(env, stored, source)
         raise Unavailable(held.message, reason=held.reason)

@@ -11,6 +11,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from dataclasses import dataclass
 
+from matriarch.decide.operations.states import OperationState
 from matriarch.decide.verdict import Verdict
 
 MAX_LAG = 60.0
@@ -77,6 +78,6 @@ def _why(there: tuple[SourceCandidate, ...], *, primary: bool) -> Verdict:
     what = "the primary is" if primary else "neither an up-to-date replica nor the primary is"
     verb = "not ready" if primary else "ready"
     return Verdict.working(
-        "NoMember",
+        OperationState.NO_MEMBER,
         f"A physical backup reads the files of an instance, but {what} {verb}.",
     )

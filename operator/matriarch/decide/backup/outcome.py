@@ -14,6 +14,7 @@ from matriarch.common.reasons import Reason
 from matriarch.decide.backup.failed_checks import is_transient
 from matriarch.decide.jobs import Phase
 from matriarch.decide.objects import status_of
+from matriarch.decide.operations.states import WITHOUT_POD
 
 B = TypeVar("B", bound=Mapping[str, Any])
 
@@ -108,7 +109,7 @@ def backup_outcome(name: str, backup: Mapping[str, Any] | None) -> BackupOutcome
     phase = Phase(status.get("phase") or Phase.PENDING)
     ready: Mapping[str, Any] = next((c for c in status.get("conditions") or () if c.get("type") == "Ready"), {})
     latest = status.get("error") or ready
-    is_idle = phase is Phase.PENDING or ready.get("reason") in ("PodWaiting", "NoMember", "JobRefused")
+    is_idle = phase is Phase.PENDING or ready.get("reason") in WITHOUT_POD
     progress_at = (status.get("progress") or {}).get("updatedAt")
     return BackupOutcome(
         name=name,

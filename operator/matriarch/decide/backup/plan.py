@@ -23,6 +23,7 @@ from matriarch.decide.jobs import (
     start_limit,
 )
 from matriarch.decide.operations.holder import HIBERNATION, RESTORE, Operation, waiting_for
+from matriarch.decide.operations.states import OperationState
 from matriarch.decide.verdict import Readiness, Verdict
 from matriarch.decide.waits import WaitState, await_job, delay_verdict
 
@@ -187,7 +188,7 @@ def _complete(result: Result) -> Verdict:
 
 def refused(facts: BackupFacts, why: str) -> BackupPlan:
     """Plan for a Job that the API server rejected, because of a quota or a policy."""
-    return _held_up(facts, Verdict.working("JobRefused", f"The backup Job cannot be created: {why}"))
+    return _held_up(facts, Verdict.working(OperationState.JOB_REFUSED, f"The backup Job cannot be created: {why}"))
 
 
 def _held_up(facts: BackupFacts, verdict: Verdict) -> BackupPlan:

@@ -14,6 +14,7 @@ from datetime import datetime, timedelta
 from matriarch.decide.cluster import rollout, switchover, terminating_pvcs, upgrade, volume_replacement
 from matriarch.decide.cluster.actions import Action, BeginSwitchover, DeletePod
 from matriarch.decide.cluster.facts import ClusterSnapshot, SavedState
+from matriarch.decide.operations.states import OperationState
 from matriarch.decide.verdict import Verdict
 
 _TAKEN = timedelta(minutes=2)
@@ -70,9 +71,9 @@ def _hand_over_leaving(
     target = switchover.best_target(facts, among=lasting) or switchover.best_target(facts, among=staying)
     if target is None:
         message = f"The primary {facts.holder} must hand over; waiting for an eligible replica to stream."
-        verdict = Verdict.working("Scaling", message)
+        verdict = Verdict.working(OperationState.SCALING, message)
         return list(_restarted_to_hand_over(facts, lasting, now)), memory, verdict
-    note = Verdict.working("Scaling", f"{facts.holder} must hand over: switching over to {target}.")
+    note = Verdict.working(OperationState.SCALING, f"{facts.holder} must hand over: switching over to {target}.")
     if switchover.too_soon(memory, now):
         return [], memory, switchover.note_retry_delay(memory, note, now)
     action = BeginSwitchover(facts.holder, target, "scale down")

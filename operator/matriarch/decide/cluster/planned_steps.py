@@ -22,6 +22,7 @@ from matriarch.decide.cluster.actions import (
 from matriarch.decide.cluster.assessment import not_committing, writes_stopped
 from matriarch.decide.cluster.facts import ClusterSnapshot, SavedState
 from matriarch.decide.operations.holder import BACKUP, ROLLOUT, SCALE_DOWN, Operation, find_holder, waiting_for
+from matriarch.decide.operations.states import OperationState
 from matriarch.decide.verdict import Verdict
 
 
@@ -37,7 +38,7 @@ def admit(facts: ClusterSnapshot, steps: Sequence[Action]) -> tuple[list[Action]
     own = Operation(kind, facts.desired.cluster, allows=frozenset({BACKUP} if is_urgent else ()))
     if (holder := find_holder(own, facts.operations)) is None:
         return list(steps), None
-    reason, change = ("RollingUpdate", "restart") if kind is ROLLOUT else ("Scaling", "removal")
+    reason, change = ("RollingUpdate", "restart") if kind is ROLLOUT else (OperationState.SCALING, "removal")
     verdict = waiting_for(holder, reason, f"The {change} of {target} is pending.")
     return [step for step in steps if not _interrupted(facts, step)], verdict
 

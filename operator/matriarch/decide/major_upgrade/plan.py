@@ -21,6 +21,7 @@ from matriarch.decide.major_upgrade.facts import (
     UpgradePlan,
     UpgradeStep,
 )
+from matriarch.decide.operations.states import OperationState
 from matriarch.decide.verdict import Readiness, Verdict
 from matriarch.decide.waits import WaitState, await_backup, await_job
 
@@ -175,7 +176,7 @@ def _enter(facts: UpgradeFacts, upgrade: Upgrade, step: UpgradeStep) -> UpgradeP
 
 def _working(facts: UpgradeFacts, upgrade: Upgrade, detail: str = "", *, action: Action | None = None) -> UpgradePlan:
     message = f"Upgrading to PostgreSQL {upgrade.to_version}: {_ACTIVITY[upgrade.step]} {detail}".strip()
-    verdict = Verdict.working("Upgrading", message)
+    verdict = Verdict.working(OperationState.UPGRADING, message)
     starting = upgrade.step is UpgradeStep.START and facts.now - upgrade.step_started_at < START_PATIENCE
     if starting and facts.cluster.reason != "StartingRestored":
         verdict = replace(verdict, message=f"{message} {facts.cluster.message}")

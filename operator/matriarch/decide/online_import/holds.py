@@ -1,7 +1,7 @@
 """Decide what an Import means for the clusters that it names. Pure.
 
-Logical replication carries no schema changes, roles or grants, so those wait on both sides until the import has
-finished. Work on rows waits only on the side that is closed.
+An Import is an operation on each of its clusters, and `decide/operations/holder.py` decides what waits for it. It can
+last for days, so the waiting resources report it as an obstacle and take no place in the queue.
 """
 
 from __future__ import annotations
@@ -11,6 +11,7 @@ from typing import Any
 
 from matriarch.decide.conditions import Condition
 from matriarch.decide.objects import status_of
+from matriarch.decide.operations.holder import IMPORT_CLOSED, IMPORT_WRITABLE, Operation, OperationKind, find_holder
 from matriarch.decide.verdict import Verdict
 
 Object = Mapping[str, Any]
@@ -28,22 +29,33 @@ def is_finished(resource: Object) -> bool:
     return status_of(resource).get("phase") == "Finished"
 
 
-def hold(imports: Iterable[Object], cluster: str, *, only_if_closed: bool = False) -> Verdict | None:
-    """Return why work on the cluster must wait, or None."""
+def hold(imports: Iterable[Object], cluster: str, kind: OperationKind) -> Verdict | None:
+    """Return why an operation of this kind on the cluster must wait for an Import, or None."""
     for resource in imports:
-        side = side_of(resource, cluster)
-        name = resource["metadata"]["name"]
-        status = status_of(resource)
-        has_started = status.get("phase", "NotStarted") != "NotStarted"
-        writable = status.get("writable") if has_started else "source"
-        if side is None:
+        operation = _operation_on(resource, cluster)
+        if operation is None or find_holder(Operation(kind, cluster), [operation]) is None:
             continue
         if is_finished(resource):
-            if writable not in (None, side):
-                return Verdict.working(HELD, f"Import {name} has closed {cluster}. Use its {writable}.")
-        elif side != writable or (not only_if_closed and (has_started or resource["spec"].get("stage") != "Checked")):
-            return Verdict.working(HELD, f"Waiting until Import {name} is finished or deleted.")
+            writable = status_of(resource)["writable"]
+            return Verdict.working(HELD, f"Import {operation.name} has closed {cluster}. Use its {writable}.")
+        return Verdict.working(HELD, f"Waiting until Import {operation.name} is finished or deleted.")
     return None
+
+
+def _operation_on(resource: Object, cluster: str) -> Operation | None:
+    side = side_of(resource, cluster)
+    if side is None:
+        return None
+    name = resource["metadata"]["name"]
+    status = status_of(resource)
+    has_started = status.get("phase", "NotStarted") != "NotStarted"
+    writable = status.get("writable") if has_started else "source"
+    if is_finished(resource):
+        return None if writable in (None, side) else Operation(IMPORT_CLOSED, name)
+    if side != writable:
+        return Operation(IMPORT_CLOSED, name)
+    only_checks = not has_started and resource["spec"].get("stage") == "Checked"
+    return None if only_checks else Operation(IMPORT_WRITABLE, name)
 
 
 def rival(resource: Object, imports: Iterable[Object]) -> str | None:
@@ -64,7 +76,7 @@ def cluster_condition(imports: Iterable[Object], cluster: str) -> list[Condition
     """Repeat the state of the cluster's Import, because `matriarch status` and the dashboard read only the cluster."""
     for resource in sorted(imports, key=_rank):
         stored = {each["type"]: each for each in status_of(resource).get("conditions") or ()}
-        if "Ready" in stored and hold([resource], cluster):
+        if "Ready" in stored and _operation_on(resource, cluster):
             ready = stored["Ready"]
             side = side_of(resource, cluster)
             message = f"This cluster is the {side} of Import {resource['metadata']['name']}. {ready['message']}"

@@ -23,22 +23,43 @@ class OperationKind(Enum):
     LIVE_RESTORE = "the Job of Restore {}"  # of tables, or an undo
     MIGRATION = "Migration {}"
     BACKUP = "Backup {}"
-    IMPORT = "Import {}"  # its start; see `decide/online_import/holds.py` for the days that follow
+    IMPORT = "Import {}"  # its start
     CUTOVER = "the switch of Import {}"
     MAINTENANCE = "the run of MaintenanceSchedule {}"
     UPGRADE = "the major upgrade of {}"
     ROLLOUT = "the rolling update or switchover of {}"
     SCALE_DOWN = "the scale-down of {}"
     HIBERNATION = "the hibernation of {} to end"
+    DECLARATIONS = "the roles and database settings of {}"
+    SEARCH = "the search indexes of {}"
+    # An Import has one of these on each of its clusters, often for days; see `decide/online_import/holds.py`.
+    IMPORT_WRITABLE = "Import {}, on its writable side"
+    IMPORT_CLOSED = "Import {}, on its closed side"
 
 
-RESTORE, LIVE_RESTORE, MIGRATION, BACKUP, IMPORT, CUTOVER, MAINTENANCE, UPGRADE, ROLLOUT, SCALE_DOWN, HIBERNATION = (
-    OperationKind
-)
+RESTORE = OperationKind.RESTORE
+LIVE_RESTORE = OperationKind.LIVE_RESTORE
+MIGRATION = OperationKind.MIGRATION
+BACKUP = OperationKind.BACKUP
+IMPORT = OperationKind.IMPORT
+CUTOVER = OperationKind.CUTOVER
+MAINTENANCE = OperationKind.MAINTENANCE
+UPGRADE = OperationKind.UPGRADE
+ROLLOUT = OperationKind.ROLLOUT
+SCALE_DOWN = OperationKind.SCALE_DOWN
+HIBERNATION = OperationKind.HIBERNATION
+DECLARATIONS = OperationKind.DECLARATIONS
+SEARCH = OperationKind.SEARCH
+IMPORT_WRITABLE = OperationKind.IMPORT_WRITABLE
+IMPORT_CLOSED = OperationKind.IMPORT_CLOSED
+
 ALL = frozenset(OperationKind)
 RESTARTS = frozenset({ROLLOUT, SCALE_DOWN})
 STOPS = RESTARTS | {UPGRADE, HIBERNATION}
 """These stop instances. They do not conflict with each other here, because the cluster's own plan orders them."""
+
+# Logical replication carries none of the changes that these make.
+_NOT_REPLICATED = frozenset({RESTORE, MIGRATION, UPGRADE, DECLARATIONS})
 
 _CONFLICTS = {  # each pair is listed once
     RESTORE: STOPS | {RESTORE, MIGRATION, BACKUP, IMPORT, MAINTENANCE},
@@ -48,6 +69,8 @@ _CONFLICTS = {  # each pair is listed once
     CUTOVER: STOPS,
     IMPORT: frozenset({UPGRADE}),
     MAINTENANCE: frozenset({MAINTENANCE}),
+    IMPORT_WRITABLE: _NOT_REPLICATED,
+    IMPORT_CLOSED: _NOT_REPLICATED | {LIVE_RESTORE, MAINTENANCE, SEARCH},
 }
 # A Restore ends an outage, and a deploy may need the new settings. Nothing can follow hibernation.
 _PRECEDENCE = {RESTORE: -2, UPGRADE: -1, ROLLOUT: -1, SCALE_DOWN: -1, HIBERNATION: 1}

@@ -32,6 +32,7 @@ from matriarch.decide.operations.holder import (
     Operation,
     OperationKind,
 )
+from matriarch.decide.operations.states import STUCK, SWITCHING, OperationState, parse_state
 from matriarch.decide.restore.facts import RestoreStep
 from matriarch.decide.restore.live import is_live
 
@@ -42,8 +43,10 @@ STUCK_AFTER = timedelta(minutes=10)
 DEPLOY_PROTECTED_FOR = timedelta(minutes=5)
 """How long a deploy holds up a Restore, which discards its result anyway."""
 
-_STUCK_REASONS = ("PodWaiting", "NoMember", "JobRefused", "AgentsNotReady")
-_SWITCHING_REASONS = ("Starting", "CuttingOver", "RollingBack", "Recovering")
+_CLUSTER_OPERATIONS: Mapping[OperationState | None, OperationKind] = {
+    OperationState.UPGRADING: UPGRADE,
+    OperationState.SCALING: SCALE_DOWN,
+}
 
 
 @dataclass(frozen=True, slots=True)
@@ -56,7 +59,15 @@ class _Resource:
     now: datetime
 
     @property
-    def reason(self) -> str:
+    def state(self) -> OperationState | None:
+        return parse_state(self._reason)
+
+    @property
+    def is_new(self) -> bool:
+        return not self._reason
+
+    @property
+    def _reason(self) -> str:
         return str(self.conditions.get("Ready", {}).get("reason", ""))
 
     @property
@@ -112,9 +123,9 @@ def _backup(backup: _Resource) -> Iterator[Operation]:
     status = backup.status
     if status.get("backupName"):
         active_at = (status.get("progress") or {}).get("updatedAt") or status.get("startedAt")
-        is_stuck = backup.reason in _STUCK_REASONS or not backup.is_recent(active_at)
+        is_stuck = backup.state in STUCK or not backup.is_recent(active_at)
         yield Operation(BACKUP, backup.name, allows=RESTARTS if is_stuck else frozenset())
-    elif backup.is_waiting or backup.reason in ("", "ArchiveBegins"):
+    elif backup.is_waiting or backup.is_new or backup.state is OperationState.ARCHIVE_BEGINS:
         yield Operation(BACKUP, backup.name, backup.created)
 
 
@@ -123,9 +134,9 @@ def _restore(restore: _Resource) -> Iterator[Operation]:
     if restore.status.get("phase") == Phase.RUNNING:
         # The other steps, which include those of a parent, wait for a cluster that may need a restart.
         works = restore.status.get("step") in set(RestoreStep) - {RestoreStep.READY, RestoreStep.START}
-        allows = frozenset() if works and restore.reason not in _STUCK_REASONS else RESTARTS
+        allows = frozenset() if works and restore.state not in STUCK else RESTARTS
         yield Operation(kind, restore.name, allows=allows, parent=parent_migration(restore.metadata))
-    elif restore.is_waiting or not restore.reason:
+    elif restore.is_waiting or restore.is_new:
         yield Operation(kind, restore.name, restore.created)
 
 
@@ -133,7 +144,8 @@ def _migration(migration: _Resource) -> Iterator[Operation]:
     run = migration.status.get("run") or {}
     if not (step := run.get("step")):
         return
-    allows, queued_at = {RESTORE}, None  # a Restore ends the run
+    allows = {RESTORE}  # a Restore ends the run
+    queued_at = None
     if step == MigrationStep.CHECK:
         is_checked = run.get("created") and migration.is_waiting
         if not is_checked or (migration.spec.get("backup") or {}).get("enabled") is False:
@@ -151,7 +163,7 @@ def _migration(migration: _Resource) -> Iterator[Operation]:
 
 
 def _import(resource: _Resource) -> Iterator[Operation]:
-    if resource.spec.get("stage") in ("CutOver", "RolledBack") and resource.reason in _SWITCHING_REASONS:
+    if resource.spec.get("stage") in ("CutOver", "RolledBack") and resource.state in SWITCHING:
         yield Operation(CUTOVER, resource.name)
 
 
@@ -167,7 +179,7 @@ def _cluster(cluster: _Resource) -> Iterator[Operation]:
         yield Operation(HIBERNATION, name)
     if (upgrade := status.get("majorUpgrade") or {}).get("phase") == Phase.RUNNING:
         yield Operation(UPGRADE, name, allows=frozenset() if upgrade["step"] in STOPPED_STEPS else ALL - {IMPORT})
-    kind = {"Upgrading": UPGRADE, "Scaling": SCALE_DOWN}.get(cluster.reason, ROLLOUT)
+    kind = _CLUSTER_OPERATIONS.get(cluster.state, ROLLOUT)
     is_switching = (status.get("switchover") or {}).get("state") == "running"
     if cluster.is_waiting and not cluster.spec.get("hibernate"):  # nothing queues behind hibernation
         yield Operation(kind, name, cluster.now)

@@ -11,6 +11,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from datetime import timedelta
 
+from matriarch.decide.operations.states import OperationState
 from matriarch.decide.restore.facts import RestoreFacts, RestorePlan, RestoreStep, StepState
 from matriarch.decide.restore.steps import done, failed, in_progress, late
 from matriarch.decide.verdict import Verdict
@@ -95,7 +96,7 @@ def check_agent_versions(facts: RestoreFacts) -> Verdict | None:
         f"The agents of {', '.join(facts.unaware)} are too old to refuse clients during a Restore: update "
         "their Pods to the current image."
     )
-    return Verdict.working("AgentsNotReady", message)
+    return Verdict.working(OperationState.AGENTS_NOT_READY, message)
 
 
 def open_again(facts: RestoreFacts) -> RestorePlan:

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from datetime import timedelta
 
+from matriarch.decide.operations.states import OperationState
 from matriarch.decide.restore.facts import HoldFacts, Mode, RestoreFacts, RestorePlan, RestoreStep
 from matriarch.decide.restore.steps import (
     READY_WITHIN,
@@ -64,8 +65,10 @@ def stop(facts: RestoreFacts) -> RestorePlan:
             )
             if overdue:
                 message = f"{message} Update their Pods to the current image. {unchanged(facts)}"
-                return failed(facts, RestoreStep.STOP, "AgentsNotReady", message)
-            return in_progress(facts, RestoreStep.STOP, Verdict.working("AgentsNotReady", message), again=POLL_INTERVAL)
+                return failed(facts, RestoreStep.STOP, OperationState.AGENTS_NOT_READY, message)
+            return in_progress(
+                facts, RestoreStep.STOP, Verdict.working(OperationState.AGENTS_NOT_READY, message), again=POLL_INTERVAL
+            )
         verdict = Verdict.working("Stopping", f"DatabaseCluster {name} is being stopped.")
         return in_progress(facts, RestoreStep.STOP, verdict, suspend=hold.instance, again=POLL_INTERVAL)
     if not facts.pods:

@@ -10,6 +10,7 @@ import asyncpg
 from matriarch.common.errors import MatriarchError, Unavailable
 from matriarch.common.progress import duration
 from matriarch.decide.online_import.stages import RETRY
+from matriarch.decide.operations.states import OperationState
 from matriarch.decide.verdict import Readiness, Verdict
 from matriarch.kube.errors import ApiError
 from matriarch.online_import.model import BUSY, SLOT_LOST, CheckReport, Finding, ImportStatus, Phase, Verification
@@ -22,9 +23,9 @@ _ACTIVITIES = {
     "check": ("Checking", "Checking both sides."),
     "start": ("Copying", "Copying the schema and the rows."),
     "verify": ("Verifying", "Comparing both sides."),
-    "cutover": ("CuttingOver", "Comparing both sides, and then switching to the target."),
-    "rollback": ("RollingBack", "Comparing both sides, and then switching to the source."),
-    "recover": ("Recovering", "Making sure that no switch is left incomplete."),
+    "cutover": (OperationState.CUTTING_OVER, "Comparing both sides, and then switching to the target."),
+    "rollback": (OperationState.ROLLING_BACK, "Comparing both sides, and then switching to the source."),
+    "recover": (OperationState.RECOVERING, "Making sure that no switch is left incomplete."),
     "finish": ("CleaningUp", "Removing the replication."),
     "cancel": ("CleaningUp", "Cancelling the import."),
 }

@@ -13,6 +13,7 @@ import aiohttp
 from matriarch.common.errors import MatriarchError, Refused, Unavailable
 from matriarch.common.progress import ProgressTracker
 from matriarch.decide.online_import.stages import ImportStep
+from matriarch.decide.operations.states import OperationState
 from matriarch.jobs.import_spec import Config, Request
 from matriarch.online_import.engine import Importer
 from matriarch.online_import.model import (
@@ -187,7 +188,7 @@ class ImportSteps:
 
     def _require_same_stage(self) -> None:
         if self._request().stage != self._stage:
-            raise Unavailable("The request was withdrawn before the switch.", reason="Starting")
+            raise Unavailable("The request was withdrawn before the switch.", reason=OperationState.STARTING)
 
     async def _exchange_cas(self) -> None:
         await self._target.trust(self._source)
