@@ -12,7 +12,7 @@ from typing import get_args
 from matriarch.agent.instance import Instance
 from matriarch.common.errors import Unavailable
 from matriarch.decide.ha.logical_slots import synchronized_voters
-from matriarch.postgres.config.preload import DOOR, JSON_LOG, SYNC_WAIT, GateMode, split_by_presence
+from matriarch.postgres.config.preload import DOOR, JSON_LOG, SPACE_GUARD, SYNC_WAIT, GateMode, split_by_presence
 from matriarch.postgres.config.settings import ServerSettings
 from matriarch.postgres.conninfo import slot_name
 
@@ -30,7 +30,7 @@ def server_settings(instance: Instance, names: str, *, gate: GateMode) -> Server
     assert config is not None
     libraries = _libraries(instance.server.handle.library_dir)
     preload, missing = split_by_presence(config.preload, libraries)
-    preload += split_by_presence([JSON_LOG], libraries)[0]
+    preload += split_by_presence([JSON_LOG, SPACE_GUARD], libraries)[0]
     instance.report.warnings.pop("libraries", None)
     if missing:
         instance.report.warnings["libraries"] = _missing_libraries_warning(missing)
@@ -46,6 +46,7 @@ def server_settings(instance: Instance, names: str, *, gate: GateMode) -> Server
         delay=config.delays.get(instance.env.instance, 0),
         feedback=instance.sends_feedback,
         read_only=instance.volume.space.writes_stopped,
+        reserved_bytes=instance.volume.space.reserved_bytes,
         summarize=instance.settings.summarizer_enabled,
         superuser_access=config.superuser_access,
         client_rules=config.client_rules,

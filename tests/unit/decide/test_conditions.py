@@ -219,6 +219,14 @@ def _with_agent_status(world_: World, name: str, **fields: object) -> ClusterSna
     )
 
 
+def test_full_volume_is_still_reported_while_postgres_restarts() -> None:
+    for instances in (1, 3):
+        w = ready(instances)
+        facts = _with_agent_status(w, "orders-1", writes_stopped=True, role="none", ready=False, gate_open=False)
+        assert not facts.serving
+        assert assess(facts, w.memory, None, w.now).reason == "VolumeFull"
+
+
 def test_full_volume_is_stalled_until_its_size_is_raised() -> None:
     w = ready(3)
     facts = _with_agent_status(

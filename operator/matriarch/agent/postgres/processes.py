@@ -164,6 +164,11 @@ def is_summarizer(text: str) -> bool:
     return text.startswith("postgres: ") and text.split(" ")[2:3] == ["walsummarizer"]
 
 
+def is_autovacuum_worker(text: str) -> bool:
+    """Match a title such as `postgres: orders-1: autovacuum worker app`."""
+    return text.startswith("postgres: ") and text.split(" ")[2:4] == ["autovacuum", "worker"]
+
+
 def is_archiver(text: str) -> bool:
     """Match a title such as `postgres: orders-1: archiver last was 000000010000000000000003`."""
     return text.startswith("postgres: ") and text.split(" ")[2:3] == ["archiver"]

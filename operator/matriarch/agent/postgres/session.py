@@ -16,6 +16,7 @@ import asyncpg
 
 from matriarch.agent.postgres.background_query import BackgroundQuery
 from matriarch.common.errors import Unavailable
+from matriarch.postgres.config.preload import RESERVED_SPACE
 
 AGENT_APPLICATION = "matriarch"
 
@@ -24,6 +25,7 @@ _SETTINGS = {
     "application_name": AGENT_APPLICATION,
     "synchronous_commit": "local",
     "default_transaction_read_only": "off",
+    RESERVED_SPACE: "0",
     "default_transaction_isolation": "read committed",
     "search_path": "pg_catalog",
     "row_security": "off",

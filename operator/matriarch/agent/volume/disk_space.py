@@ -6,6 +6,7 @@ import asyncio
 import contextlib
 import logging
 import os
+import signal
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
@@ -16,6 +17,7 @@ from typing import Any, TypeVar
 from matriarch.agent.clock import SECOND, boottime
 from matriarch.agent.events import EventReporter
 from matriarch.agent.instance import Instance
+from matriarch.agent.postgres import processes
 from matriarch.agent.primary import demotion
 from matriarch.agent.ticks import sleep_aligned
 from matriarch.agent.volume.ballast import Ballast
@@ -29,6 +31,7 @@ T = TypeVar("T")
 
 DISK = 5.0
 HAND_OVER_EVERY = 60 * SECOND
+ASK_PRIMARY_EVERY = 2 * SECOND
 ENDED_WITHIN = 300 * SECOND
 
 
@@ -40,6 +43,7 @@ class DiskSpaceMonitor:
         self._reserve = reserve
         self._events = events
         self._handed_over = 0
+        self._asked_primary = 0
         self._stopped_since = 0
         self._has_agent_reserve = False
         self._thread = ThreadPoolExecutor(1, thread_name_prefix="volume")
@@ -67,7 +71,7 @@ class DiskSpaceMonitor:
         ended = instance.server.postmaster() is None and any(
             boottime() - end < ENDED_WITHIN for end, _ in instance.postgres.crashes
         )
-        if rules.should_release_ballast(now, ended=ended, leads=instance.is_holder):
+        if rules.should_release_ballast(now, ended=ended, leads=instance.is_holder) or await self._blocks_drop(now):
             await self._disk(self._reserve.release)
             log.warning("the volume is full: released its ballast of %d MiB", now.ballast_bytes >> 20)
             now = rules.update_space(now, *await self._disk(self._reserve.measure))
@@ -82,9 +86,29 @@ class DiskSpaceMonitor:
             self._has_agent_reserve = True
         instance.volume.space = now
         self._stopped_since = (self._stopped_since or boottime()) if now.writes_stopped else 0
+        if rules.is_exhausted(now):
+            self._stop_autovacuum()
         await self._report(before, now)
         if now.writes_stopped and instance.is_holder and instance.server_role == "primary":
             await self._hand_over()
+
+    async def _blocks_drop(self, space: Space) -> bool:
+        """Return whether this standby lacks the space to confirm a DROP on a primary that has stopped writes."""
+        instance = self._instance
+        holder = instance.lease.holder if instance.lease is not None else None
+        if holder is None or instance.is_holder or boottime() - self._asked_primary < ASK_PRIMARY_EVERY:
+            return False
+        if not rules.standby_needs_ballast(space, receiving=instance.standby.following is not None):
+            return False
+        primary = await self._space_of(holder.instance)
+        self._asked_primary = boottime()
+        return primary is not None and primary.writes_stopped
+
+    def _stop_autovacuum(self) -> None:
+        """End the running workers. They run no statements, so the guard inside PostgreSQL does not see them."""
+        for pid in self._instance.server.handle.children(processes.is_autovacuum_worker):
+            with contextlib.suppress(ProcessLookupError):
+                os.kill(pid, signal.SIGTERM)
 
     def _measure(self, before: Space) -> Space:
         config = self._instance.config
@@ -162,7 +186,8 @@ class DiskSpaceMonitor:
     async def _space_of(self, other: str) -> Space | None:
         try:
             disk = (await self._instance.peers.get(other, "/v1/status", timeout=2.0)).get("disk") or {}
-            return Space(int(disk["total_bytes"]), int(disk["free_bytes"]))
+            stopped = bool(disk.get("writes_stopped"))
+            return Space(int(disk["total_bytes"]), int(disk["free_bytes"]), writes_stopped=stopped)
         except (Unavailable, Refused, KeyError, ValueError):
             return None
 

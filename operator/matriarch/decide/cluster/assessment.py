@@ -38,7 +38,13 @@ def assess(facts: ClusterSnapshot, memory: SavedState, under_way: Verdict | None
     if not facts.serving:
         if under_way is not None and under_way.reason == "SwitchingOver":
             return under_way
-        return _not_serving(facts, memory, now)
+        outage = _not_serving(facts, memory, now)
+        is_restarting = outage.standing is Readiness.WORKING and outage.reason in (
+            "Starting",
+            "DoorClosed",
+            "FailingOver",
+        )
+        return (writes_stopped(facts) if is_restarting else None) or outage
     if (full := writes_stopped(facts)) is not None:
         return full
     if under_way is not None:
@@ -113,6 +119,9 @@ def writes_stopped(facts: ClusterSnapshot) -> Verdict | None:
         detail = f" Its PVC reports: {claim.resizing}." if claim.resizing else ""
         return Verdict.working("VolumeGrowing", f"The volume of {holder.name} is full and is being expanded.{detail}")
     fix = how_to_add_space(shared_disk=holder.agent.shared_disk)
+    if not facts.serving:
+        message = f"The volume of {holder.name} is full, and PostgreSQL does not accept clients yet. {fix}."
+        return Verdict.stalled("VolumeFull", message)
     message = (
         f"The volume of {holder.name} is full{free_space_note(holder)} and no replica has enough free space to take "
         f"over, so writes are stopped; reads continue. {fix}. To free up space instead, "

@@ -2,8 +2,8 @@
 
 PostgreSQL crashes when it cannot write a WAL record, and needs some free space to start again. A ballast file next to
 the data reserves that space, and is deleted as a last resort. Before that, the primary switches over to a replica with
-free space, or stops accepting writes, because a volume can be expanded in place after an orderly stop. Pure; all sizes
-are in bytes.
+free space, or stops accepting writes, because a volume can be expanded in place after an orderly stop. Statements that
+write regardless are ended by PostgreSQL itself (`images/postgres/matriarch_space.c`). Pure; all sizes are in bytes.
 """
 
 from __future__ import annotations
@@ -19,6 +19,9 @@ GB = 1 << 30
 
 FASTEST = 4 * GB
 """The fastest rate at which a volume can fill, in bytes per second. It is the speed of writes to the page cache."""
+
+LAST_SEGMENTS = 2 * SEGMENT_SIZE
+"""The free space that a start of PostgreSQL and its checkpoint need."""
 
 State = Literal["ok", "low", "full"]
 
@@ -61,6 +64,15 @@ class Space:
     def desired_ballast(self) -> int:
         return ballast(min(self.claim_bytes or self.total_bytes, self.total_bytes))
 
+    @property
+    def reserved_bytes(self) -> int:
+        """The free space, with the ballast, that no writing statement may use.
+
+        Writes stop a little earlier, so the status explains a refusal, and a session that overrides the read-only
+        default can still make small changes.
+        """
+        return self.desired_ballast + full_below(self.total_bytes) * 3 // 4 if self.total_bytes else 0
+
 
 def ballast(total: int) -> int:
     """Return the ballast size: 5% of the volume, at most 512 MiB.
@@ -83,8 +95,8 @@ def enough_above(total: int) -> int:
 def update_space(before: Space, total: int, free: int, ballast_bytes: int) -> Space:
     """Return the state of the volume after a poll.
 
-    Space freed by deleting the ballast is reserved for starting PostgreSQL. Stopped writes resume only when there is
-    enough free space without it.
+    Space freed by deleting the ballast is reserved for starting PostgreSQL. It never counts as free space for
+    writes, even if PostgreSQL or an earlier agent released it.
     """
     state: State = "ok"
     if free < full_below(total):
@@ -93,8 +105,8 @@ def update_space(before: Space, total: int, free: int, ballast_bytes: int) -> Sp
         state = "low"
     now = replace(before, total_bytes=total, free_bytes=free, ballast_bytes=ballast_bytes, state=state)
     lent = max(0, now.desired_ballast - ballast_bytes)
-    stopped = state == "full" or (before.writes_stopped and free - lent < enough_above(total))
-    return replace(now, writes_stopped=stopped)
+    needed = enough_above(total) if before.writes_stopped else full_below(total)
+    return replace(now, writes_stopped=free - lent < needed)
 
 
 def should_drop_old_wal(former: int, total: int) -> bool:
@@ -116,11 +128,26 @@ def poll_interval(space: Space) -> float:
 def should_release_ballast(space: Space, *, ended: bool, leads: bool) -> bool:
     """Return whether to delete the ballast, because PostgreSQL crashed and must restart or a primary is about to crash.
 
-    A running standby keeps its ballast. It only lacks space for more WAL, which it can receive later.
+    A running standby only lacks space for more WAL, which it can receive later; see `standby_needs_ballast`.
     """
     if not space.ballast_bytes or not space.total_bytes:
         return False
     return space.state == "full" and (ended or (leads and space.free_bytes < SEGMENT_SIZE))
+
+
+def standby_needs_ballast(space: Space, *, receiving: bool) -> bool:
+    """Return whether a standby needs its ballast to receive more WAL.
+
+    It gets it only once the primary has stopped writes. The next WAL is then likely the DROP that frees space on all
+    volumes, and whose commit waits for a standby.
+    """
+    is_short = space.free_bytes < LAST_SEGMENTS or not receiving
+    return space.ballast_bytes > 0 and space.state == "full" and is_short
+
+
+def is_exhausted(space: Space) -> bool:
+    """Return whether even the reserve is nearly used up, so that autovacuum's WAL could crash PostgreSQL."""
+    return space.writes_stopped and space.free_bytes + space.ballast_bytes < LAST_SEGMENTS
 
 
 def should_receive_wal(was_receiving: bool, space: Space) -> bool:
@@ -131,7 +158,9 @@ def should_receive_wal(was_receiving: bool, space: Space) -> bool:
     """
     if not space.total_bytes:
         return True
-    return space.free_bytes >= (SEGMENT_SIZE if was_receiving else full_below(space.total_bytes))
+    if was_receiving:
+        return space.free_bytes >= SEGMENT_SIZE
+    return space.free_bytes >= (full_below(space.total_bytes) if space.ballast_bytes else LAST_SEGMENTS)
 
 
 def should_recreate_ballast(space: Space) -> bool:

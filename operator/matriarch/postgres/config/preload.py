@@ -19,6 +19,12 @@ JSON_LOG = "matriarch_log"
 agent loads it if its image has it, so a controller never asks an older image for it.
 """
 
+SPACE_GUARD = "matriarch_space"
+"""Matriarch's library that refuses or cancels statements that would use the volume's reserved space. The agent loads it
+like `JSON_LOG`.
+"""
+RESERVED_SPACE = f"{SPACE_GUARD}.reserved"
+
 DOOR = "matriarch_door"
 """Matriarch's connection gate library. While the file `CLOSED` exists in the data directory, it makes clients wait
 after authentication instead of rejecting them.

@@ -12,7 +12,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Literal
 
-from matriarch.postgres.config.preload import JSON_LOG, GateMode
+from matriarch.postgres.config.preload import JSON_LOG, RESERVED_SPACE, SPACE_GUARD, GateMode
 from matriarch.postgres.standby_names import UNSATISFIABLE
 
 MAIN_FILE = "matriarch.conf"
@@ -139,6 +139,7 @@ class ServerSettings:
     delay: int = 0  # seconds by which a standby delays replay
     feedback: bool = True  # `hot_standby_feedback`: the primary retains old rows that this standby needs
     read_only: bool = False  # set when the volume is full: transactions default to read-only
+    reserved_bytes: int = 0  # the free space, with the ballast, that statements must leave
     summarize: bool = True  # `summarize_wal`: track changed pages, and retain WAL until it is summarized
     superuser_access: bool = False
     client_rules: tuple[str, ...] = ()  # the user's lines of pg_hba.conf, already normalized
@@ -211,6 +212,8 @@ def render_main(
         values.pop(ISOLATION, None)
     if not settings.feedback:
         values["hot_standby_feedback"] = "off"
+    if SPACE_GUARD in settings.preload:
+        values[RESERVED_SPACE] = _megabytes(settings.reserved_bytes)
     if settings.read_only:
         values["default_transaction_read_only"] = "on"
     if settings.read_only or not settings.summarize:

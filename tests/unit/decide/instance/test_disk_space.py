@@ -138,7 +138,7 @@ def test_advice_reports_usage_and_the_fix() -> None:
     assert "default_transaction_read_only" not in disk_space.advice(
         update_space(Space(), 300 * MB, 20 * MB, 0), leads=False
     )
-    assert "soon" in disk_space.advice(update_space(Space(), 300 * MB, 50 * MB, 0), leads=True)
+    assert "soon" in disk_space.advice(update_space(Space(), 300 * MB, 50 * MB, 32 * MB), leads=True)
 
 
 @pytest.mark.parametrize(
@@ -169,3 +169,21 @@ def test_released_ballast_does_not_delay_the_switchover() -> None:
     )
     assert space.writes_stopped
     assert not disk_space.recovers_by_itself(space, 0, 0.0)
+
+
+@given(SIZES, st.floats(0, 1), st.booleans())
+def test_writes_are_reported_as_stopped_whenever_postgres_refuses_them(total, share, released):
+    """This includes the first poll of a restarted agent, which finds the ballast released."""
+    kept = 0 if released else disk_space.ballast(total)
+    free = int(share * (Space(total).reserved_bytes - kept))
+    assert update_space(Space(), total, free, kept).writes_stopped
+
+
+@given(SIZES)
+def test_full_standby_resumes_streaming_with_its_ballast(total):
+    full = update_space(Space(), total, 0, disk_space.ballast(total))
+    assert disk_space.standby_needs_ballast(full, receiving=False)
+    released = update_space(full, total, full.ballast_bytes, 0)
+    assert disk_space.should_receive_wal(False, released)
+    assert not disk_space.is_exhausted(released)
+    assert disk_space.is_exhausted(update_space(released, total, SEGMENT_SIZE, 0))
