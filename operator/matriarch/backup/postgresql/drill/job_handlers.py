@@ -13,7 +13,7 @@ async def run_drill(job: Job, task: DrillTask) -> Result:
     """Restore a backup into a temporary server and check it."""
     job.tracker = clock = Clock(throttle=job.tracker.throttle)
     done = await drill(job.spec, task, job.store, job.keys, clock, job.stop)
-    return job.completed(summarize_drill(done, task.method), drill=done)
+    return job.completed(summarize_drill(done, task.method), drill=done, warnings=tuple(clock.warnings))
 
 
 def summarize_drill(done: DrillResult, method: str) -> str:

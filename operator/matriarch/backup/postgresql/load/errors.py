@@ -2,18 +2,26 @@
 
 from __future__ import annotations
 
+import contextlib
 import re
+from collections.abc import Iterator, Sequence
 
+from matriarch.backup.postgresql.load.locales import MISSING_LOCALE
 from matriarch.backup.postgresql.logical.fingerprint import Difference
 from matriarch.common.errors import Corrupt, Refused
 from matriarch.common.reasons import Reason
 from matriarch.postgres.providers import LeftOut
 
-_LACKS = {
+LACKS_LOCALE = (
     r"invalid (LC_\w+ )?locale name|could not create locale|ICU is not supported|ICU locale|could not open collator"
-    r'|collation ".*" for encoding ".*" does not exist|invalid value for parameter "lc_': (
-        "The target lacks a locale of the source. Install it there (on Debian, with locale-gen or the package "
-        "locales-all), restart PostgreSQL"
+    r'|collation ".*" for encoding ".*" does not exist|invalid value for parameter "lc_'
+    r'|encoding ".*" does not match locale'
+)
+_LACKS = {
+    LACKS_LOCALE: (
+        "The target lacks a locale of the source. `matriarch restore --to URL --locale-fallback` uses the target's "
+        "default instead, which may sort text differently. To keep the locale, install it there (on Debian, with "
+        "locale-gen or the package locales-all), restart PostgreSQL"
     ),
     r'extension ".*" is not available|could not open extension control file|could not access file "\$libdir': (
         "The target lacks an extension of the source. Install its package there"
@@ -71,6 +79,19 @@ def load_error(operation: str, text: str) -> Refused | Corrupt:
             )
     text = _SERVER_MESSAGE.sub(lambda message: without_row_values(message[0]), text)
     return Corrupt(f"{operation}: {text}", reason=Reason.RESTORE_FAILED)
+
+
+@contextlib.contextmanager
+def blaming_locale_fallback(warnings: Sequence[str]) -> Iterator[None]:
+    """Under another locale, a sound backup can violate a constraint or a partition's bounds. That is no damage."""
+    try:
+        yield
+    except Corrupt as error:
+        fallback = next((warning for warning in warnings if warning.startswith(MISSING_LOCALE)), None)
+        if fallback is None or error.reason not in (Reason.RESTORE_FAILED, Reason.VERIFICATION_FAILED):
+            raise
+        message = f"{str(error).rstrip('.')}. {fallback} That can be the cause, so install the locale and try again."
+        raise Refused(message, reason=error.reason) from error
 
 
 def difference_error(name: str, differences: list[Difference]) -> Corrupt:

@@ -19,6 +19,7 @@ from matriarch.backup.postgresql.load import search_path, target
 from matriarch.backup.postgresql.load.errors import load_error, skip_warning
 from matriarch.backup.postgresql.load.extension_rows import MovedRows, RowFinder, reorder
 from matriarch.backup.postgresql.load.left_out import read_filter
+from matriarch.backup.postgresql.load.locales import TargetLocales
 from matriarch.backup.postgresql.load.parallel import ParallelLoad, check_tool
 from matriarch.backup.postgresql.load.removed_settings import without_removed_settings
 from matriarch.backup.postgresql.load.request import RestoreRequest
@@ -44,6 +45,7 @@ from matriarch.sql.application import ApplicationSettings, application_settings
 from matriarch.sql.server import Server, Session
 
 _CONNECTION_LOST = 2  # psql's exit code
+_LOCALE_TIMEOUT = 120  # seconds
 
 
 def check_object(
@@ -111,6 +113,11 @@ async def load(
     filters = {d.name: await read_filter(session, d, given, origin, tracker.warnings.append) for d in wanted}
     major = session.get_server_version().major
 
+    def locales_for(encoding: str) -> TargetLocales:
+        return TargetLocales(session, encoding, tracker.warnings, fallback=request.task.locale_fallback)
+
+    locales = {d.name: locales_for(d.properties.encoding) for d in wanted}
+
     def warn_once(warning: str) -> None:
         if warning not in tracker.warnings:
             tracker.warnings.append(warning)
@@ -122,8 +129,19 @@ async def load(
     async def feed(database: Database, sql: Iterator[memoryview]) -> None:
         name = database.name
         is_partial = bool(database.omitted_schemas)
+        loop = asyncio.get_running_loop()
+
+        def adapt_locales(statement: str) -> str:
+            """This runs in the thread that feeds psql, while the session is idle."""
+            return asyncio.run_coroutine_threadsafe(locales[name].adapt_sql(statement), loop).result(_LOCALE_TIMEOUT)
+
         rewritten = search_path.rewrite_for_rows(
-            sql, settings[name], database.extensions, partial=is_partial, dump_filter=filters[name]
+            sql,
+            settings[name],
+            database.extensions,
+            partial=is_partial,
+            dump_filter=filters[name],
+            adapt_locales=adapt_locales,
         )
         try:
             await _feed(server, places[name].temporary, rewritten, stop, major=opened.body.origin.major, heard=heard)
@@ -136,6 +154,7 @@ async def load(
         if section.kind == "roles":
             tracker.note = "roles"
             saved = (await asyncio.to_thread(splitter.whole, section)).decode()
+            saved = await locales_for("UTF8").adapt_roles(saved)
             roles_sql, of_all = roles.split_settings(without_removed_settings(saved, major, warn_once).encode())
             # Record the roles now. If the restore fails, other new roles may have been created by another client.
             there = await target.roles(session)
@@ -165,7 +184,7 @@ async def load(
         elif section.kind == "database" and database in by_name:
             place = places[database]
             tracker.note = f"database {database}"
-            properties = by_name[database].properties
+            properties = await locales[database].adapt_properties(by_name[database].properties)
             await session.execute(create_sql(properties, place.temporary, major))
             # Only superusers may connect until the database has its final name.
             await session.execute(f"ALTER DATABASE {quote(place.temporary)} CONNECTION LIMIT 0")
@@ -193,7 +212,7 @@ async def load(
             await _set_defaults(session, f"DATABASE {quote(place.temporary)}", inherited)
         for statement in properties_sql(by_name[name].properties, place.temporary):
             if accepted := without_removed_settings(statement, major, warn_once):
-                await session.execute(accepted)
+                await session.execute(await locales[name].adapt_sql(accepted))
     if for_all:
         statements = memoryview("".join(for_all).encode())
         await _feed(server, "postgres", iter([statements]), stop, major=opened.body.origin.major, heard=heard)

@@ -30,7 +30,7 @@ from matriarch.backup.postgresql.load import (
     unsaved_objects,
 )
 from matriarch.backup.postgresql.load.compare import measure
-from matriarch.backup.postgresql.load.errors import difference_error, load_error
+from matriarch.backup.postgresql.load.errors import blaming_locale_fallback, difference_error, load_error
 from matriarch.backup.postgresql.load.extension_rows import MovedRows
 from matriarch.backup.postgresql.load.left_out import exclude
 from matriarch.backup.postgresql.load.loader import check_object, load
@@ -95,7 +95,8 @@ async def restore(request: RestoreRequest) -> RestoreResult:
     )
     recording = failed_checks.recording_failure(request.store, opened.manifest, Depth.RESTORE)
     async with recording if request.is_managed else contextlib.nullcontext():
-        done = await _restore(request, opened)
+        with blaming_locale_fallback(request.tracker.warnings):
+            done = await _restore(request, opened)
     if not done.schemas and not task.left_out and len(done.databases) == len(opened.details.databases):
         await asyncio.to_thread(failed_checks.record_success, request.store, opened.manifest, Depth.RESTORE)
     return done

@@ -16,10 +16,12 @@ from __future__ import annotations
 
 import re
 import secrets
-from collections.abc import Collection, Iterator
+from collections.abc import Callable, Collection, Iterator
+from dataclasses import replace
 
 from matriarch.backup.postgresql.load import extension_steps
 from matriarch.backup.postgresql.load.left_out import DumpFilter
+from matriarch.backup.postgresql.load.locales import MAY_NAME_LOCALE
 from matriarch.backup.postgresql.logical.roles import SKIP_MARKER
 from matriarch.backup.postgresql.logical.sql_statements import Statement, Statements
 from matriarch.common.errors import Corrupt
@@ -68,6 +70,7 @@ def rewrite_for_rows(
     *,
     partial: bool = False,
     dump_filter: DumpFilter | None = None,
+    adapt_locales: Callable[[str], str] | None = None,
 ) -> Iterator[bytes]:
     """Rewrite a dump to load rows with the application's search path, and everything else with the dump's.
 
@@ -96,6 +99,9 @@ def rewrite_for_rows(
         elif "timescaledb" in extensions and (replacement := extension_steps.rewrite_foreign_key(statement)):
             yield replacement
         else:
+            if adapt_locales and MAY_NAME_LOCALE.search(statement.sql):
+                adapted = adapt_locales(statement.sql.decode("latin-1")).encode("latin-1")
+                statement = replace(statement, text=statement.comments + adapted)
             sql = _rewrite_definition(statement.portable(), settings, partial)
             yield dump_filter.if_present(statement, sql) if dump_filter else sql
 

@@ -10,6 +10,7 @@ from collections.abc import AsyncIterator, Collection, Iterable, Iterator, Seque
 import asyncpg
 
 from matriarch.backup.postgresql.load.errors import without_row_values
+from matriarch.backup.postgresql.load.locales import TargetLocales
 from matriarch.backup.postgresql.owner.entries import DumpStatement, identifiers, read_statements
 from matriarch.backup.postgresql.owner.plan import LoadAction, RestoreScope, action_for
 from matriarch.common.error_text import safe_error_text
@@ -36,6 +37,7 @@ class SchemaLoader:
         scope: RestoreScope,
         *,
         settings: ApplicationSettings,
+        locales: TargetLocales,
         missing_roles: Collection[str],
         untouched: Sequence[int],
     ) -> None:
@@ -43,6 +45,7 @@ class SchemaLoader:
         self._session = session
         self._scope = scope
         self._settings = settings
+        self._locales = locales
         self._search_path = settings.for_rows()["search_path"]
         self._missing_roles = set(missing_roles)
         self._untouched = untouched
@@ -119,7 +122,7 @@ class SchemaLoader:
                 pass
 
     async def _run(self, statement: DumpStatement) -> None:
-        sql = statement.sql
+        sql = await self._locales.adapt_sql(statement.sql)
         entry = statement.entry
         if sql.startswith("SELECT pg_catalog.setval("):  # A rollback would not undo this on an existing sequence.
             if not await self._session.fetchval(_WRITABLE, entry.schema, entry.name, self._untouched):
@@ -142,7 +145,7 @@ class SchemaLoader:
             raise error
 
     async def _try(self, sql: str) -> None:
-        error = await self._attempt(sql)
+        error = await self._attempt(await self._locales.adapt_sql(sql))
         if error is not None and not isinstance(error, asyncpg.DuplicateObjectError):
             shown = sql.partition(" SET ")[0].rstrip(";")  # A setting's value may be a secret.
             cause = safe_error_text(error)

@@ -8,6 +8,7 @@ and compares it with the manifest, so a failure at any point changes nothing.
 from __future__ import annotations
 
 import contextlib
+import re
 from collections.abc import AsyncIterator, Callable, Iterator
 from dataclasses import dataclass, replace
 
@@ -17,9 +18,10 @@ from asyncpg.transaction import Transaction
 from matriarch.backup.postgresql.dump import directory_objects
 from matriarch.backup.postgresql.dump.copy_reader import await_with_check
 from matriarch.backup.postgresql.load import naming, target
-from matriarch.backup.postgresql.load.errors import difference_error, without_row_values
+from matriarch.backup.postgresql.load.errors import LACKS_LOCALE, difference_error, load_error, without_row_values
 from matriarch.backup.postgresql.load.extension_rows import MovedRows, reorder
 from matriarch.backup.postgresql.load.loader import Splitter, check_object, read_text
+from matriarch.backup.postgresql.load.locales import TargetLocales
 from matriarch.backup.postgresql.load.parallel import ParallelLoad
 from matriarch.backup.postgresql.load.request import RestoreRequest
 from matriarch.backup.postgresql.logical import fingerprint
@@ -95,7 +97,7 @@ async def restore_schemas(
     backup = _Backup(request, opened, database)
     contents = await in_thread(backup.check)
     try:
-        async with _ensure_database(server, database, name) as created, server.session(name, name=_NAME) as session:
+        async with _ensure_database(server, backup, name) as created, server.session(name, name=_NAME) as session:
             await session.execute(_SETTINGS)
             await target.lock(session)
             transaction = session.transaction()
@@ -137,6 +139,8 @@ def _explain(error: Exception) -> MatriarchError:
     is_transient = state in ("08", "53", "57", "58")
     if not is_transient and (state == "22" or getattr(error, "context", None)):  # a data error, or one in a function
         cause = without_row_values(cause)
+    if re.match(LACKS_LOCALE, cause):
+        return load_error("The restore failed and changed nothing", cause)
     text = f"The restore failed and changed nothing: {cause}."
     if isinstance(error, asyncpg.InsufficientPrivilegeError):
         advice = "Connect as the owner of the schemas, to a database that exists. See docs/local/postgresql.md."
@@ -152,12 +156,13 @@ def _explain(error: Exception) -> MatriarchError:
 
 
 @contextlib.asynccontextmanager
-async def _ensure_database(server: Server, database: Database, name: str) -> AsyncIterator[bool]:
+async def _ensure_database(server: Server, backup: _Backup, name: str) -> AsyncIterator[bool]:
     """Create the database if it is missing, and yield whether it was. A new one is dropped if the block fails."""
     async with server.session(server.database or "postgres", name=_NAME) as session:
         missing = not await session.fetchval("SELECT true FROM pg_database WHERE datname = $1", name)
         if missing:
-            properties = replace(database.properties, owner=await session.fetchval("SELECT current_user"))
+            properties = await backup.locales(session).adapt_properties(backup.database.properties)
+            properties = replace(properties, owner=await session.fetchval("SELECT current_user"))
             await session.execute(create_sql(properties, name, session.get_server_version().major))
     try:
         yield missing
@@ -184,6 +189,11 @@ class _Backup:
     request: RestoreRequest
     opened: OpenedManifest
     database: Database
+
+    def locales(self, session: Session) -> TargetLocales:
+        encoding = self.database.properties.encoding
+        fallback = self.request.task.locale_fallback
+        return TargetLocales(session, encoding, self.request.tracker.warnings, fallback=fallback)
 
     def check(self) -> _Contents:
         """Read and verify the whole backup, and return the names in it."""
@@ -279,6 +289,7 @@ class SchemaRestore:
             session,
             scope,
             settings=settings_for_load(on_target, properties, self._contents.create_section),
+            locales=self._backup.locales(session),
             missing_roles=self._contents.roles - (await target.roles(session)).keys(),
             untouched=list(untouched),
         )
@@ -431,6 +442,10 @@ class SchemaRestore:
         saved = self._database.properties
         current = await read_properties(self._session, self._name, version=self._facts.version_number)
         changed = {setting.name for setting in set(saved.settings) ^ set(current.settings)}
-        if (saved.collate, saved.ctype, saved.locale) != (current.collate, current.ctype, current.locale):
+        if not self._created and (saved.collate, saved.ctype, saved.locale) != (
+            current.collate,
+            current.ctype,
+            current.locale,
+        ):
             changed.add("locale")
         self._warn("These settings of the database differ from the backup and were not changed", list(changed))
