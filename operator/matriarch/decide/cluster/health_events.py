@@ -55,6 +55,7 @@ _REQUESTED = frozenset(
         "NoBackup",
         "NotConfigured",
         "NotEnabled",
+        "NotStarted",
         "Promoting",
         "ReplicaCluster",
         "Restoring",

@@ -21,6 +21,7 @@ def cluster(kind, state):
         ("ArchivingWal", "True/Archiving False/BadSegment False/BadSegment True/Archiving", [BAD, GOOD]),
         ("ArchivingWal", "absent False/ArchiveBehind False/StoreUnavailable", [BAD, BAD]),
         ("ArchivingWal", "False/BadSegment Unknown/NotStarted True/Archiving", [GOOD]),
+        ("ArchivingWal", "absent Unknown/NotStarted False/NotStarted True/Archiving", []),
         ("VolumePressure", "absent True/SeeMessage absent", [BAD, GOOD]),
         ("Available", "True/PrimaryServes False/FailingOver False/DoorClosed True/PrimaryServes", [BAD, GOOD]),
         ("Available", "absent False/Creating True/PrimaryServes False/SwitchingOver True/PrimaryServes", []),
