@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from itertools import takewhile
 
 from matriarch.migrations.drivers.base import Table
@@ -21,9 +21,28 @@ from matriarch.migrations.statements import IDENTIFIER, QUALIFIED, Statement, pa
 from matriarch.migrations.steps import block_code
 
 _NAMES = rf"(?:ONLY )?{QUALIFIED}(?: ?, ?(?:ONLY )?{QUALIFIED})*"
-ALTER_TABLE = rf"ALTER TABLE (?:IF EXISTS )?(?:ONLY )?({QUALIFIED}) ?(.*)"
-DROP_COLUMN = rf"(?i)(?:^|, ?)DROP (?!CONSTRAINT\b)(?:COLUMN )?(?:IF EXISTS )?({IDENTIFIER})"
-COPY_ROWS = rf"INSERT (?:OR \w+ )?INTO ({QUALIFIED}) ?(\(.*?\))? ?SELECT (.*?) FROM ({QUALIFIED})"
+ALTER_TABLE = rf"ALTER TABLE (?:IF EXISTS )?(?:ONLY )?(?P<table>{QUALIFIED}) ?(?P<actions>.*)"
+DROP_COLUMN = rf"(?i)(?:^|, ?)DROP (?!CONSTRAINT\b)(?:COLUMN )?(?:IF EXISTS )?(?P<column>{IDENTIFIER})"
+COPY_ROWS = (
+    rf"INSERT (?:OR \w+ )?INTO (?P<target>{QUALIFIED}) ?(?P<columns>\(.*?\))? ?"
+    rf"SELECT (?P<selected>.*?) FROM (?P<source>{QUALIFIED})"
+)
+_DROP_TABLES = rf"DROP TABLE (?:IF EXISTS )?(?P<tables>{_NAMES})"
+_DROP_TABLE = rf"DROP TABLE (?:IF EXISTS )?(?P<table>{QUALIFIED})"
+_RENAME_TABLE = rf"ALTER TABLE (?P<old>{QUALIFIED}) RENAME TO (?P<new>{IDENTIFIER})"
+_TRUNCATE = rf"TRUNCATE (?:TABLE )?(?P<tables>{_NAMES})"
+_DELETE = rf"DELETE FROM (?:ONLY )?(?P<table>{QUALIFIED})(?P<clauses>.*)"
+_DROP_SCHEMAS = rf"DROP SCHEMA (?:IF EXISTS )?(?P<schemas>{_NAMES}) CASCADE"
+_CREATE_TYPE = rf"CREATE (?:TYPE|DOMAIN) (?P<type>{QUALIFIED})"
+_DROP_TYPES = rf"DROP (?:TYPE|DOMAIN|EXTENSION) (?:IF EXISTS )?(?P<types>{_NAMES}) CASCADE"
+_DROP_EVERYTHING = r"DROP (DATABASE|OWNED)\b"
+
+# The actions of ALTER TABLE that change a name.
+_RENAME_TO = re.compile(rf"RENAME TO (?P<new>{IDENTIFIER})", re.IGNORECASE)
+_SET_SCHEMA = re.compile(rf"SET SCHEMA (?P<schema>{IDENTIFIER})", re.IGNORECASE)
+_RENAME_COLUMN = re.compile(rf"RENAME (?:COLUMN )?(?P<old>{IDENTIFIER}) TO (?P<new>{IDENTIFIER})", re.IGNORECASE)
+
+_ALL_COLUMNS = re.compile(r"(^|[,.] ?)\*")
 # Where a statement can begin inside a DO block or a WITH clause.
 _INNER = re.compile(r"(?:^|\b(?:BEGIN|THEN|ELSE|LOOP) |[()] ?)(?=(?:DROP|ALTER|TRUNCATE|DELETE) )", re.IGNORECASE)
 
@@ -43,6 +62,22 @@ class _Tracked:
     schema: str
     name: str
     columns: set[str]
+
+    def has_name(self, parts: tuple[str, ...]) -> bool:
+        """A name without a schema matches in every schema."""
+        *qualifiers, name = parts
+        if qualifiers and self.schema and qualifiers[-1] != self.schema:
+            return False
+        return name == self.name
+
+
+@dataclass(frozen=True, slots=True)
+class _Rebuild:
+    """The INSERT … SELECT that copies a SQLite table into its replacement."""
+
+    replacement: str
+    selected: set[str]  # the names that it reads
+    filled: set[str] | None  # the replacement's columns, if it lists them
 
 
 class ExistingData:
@@ -69,101 +104,117 @@ class ExistingData:
 
     def _apply(self, statement: Statement, file: Sequence[Statement], *, certain: bool) -> Iterator[Suspicion]:
         """`certain` is False for a statement that may be skipped by a condition."""
-        if found := statement.match(rf"DROP TABLE (?:IF EXISTS )?({_NAMES})"):
-            for table in self._find(found[1]):
-                yield from self._drop_table(table, statement, file, certain=certain)
+        if found := statement.match(_DROP_TABLES):
+            for table in self._find(found["tables"]):
+                if rebuild := self._find_rebuild(table, statement, file):
+                    yield from self._rebuild_table(table, rebuild)
+                else:
+                    yield from self._drop_table(table, certain=certain)
         elif found := statement.match(ALTER_TABLE):
-            for table in self._find(found[1]):
-                yield from self._alter_table(table, found[2], certain=certain)
-        elif found := statement.match(rf"TRUNCATE (?:TABLE )?({_NAMES})"):
-            for table in self._find(found[1]):
-                yield Suspicion("truncate", f"Deletes all rows of {table.label}.", [Loss("Rows", table.label)])
-        elif found := statement.match(rf"DELETE FROM (?:ONLY )?({QUALIFIED})(.*)"):
-            if len(split_clauses(found[2], r"\bWHERE\b")) == 1:
-                for table in self._find(found[1]):
-                    yield Suspicion(
-                        "delete-without-where", f"Deletes all rows of {table.label}.", [Loss("Rows", table.label)]
-                    )
-        elif found := statement.match(rf"DROP SCHEMA (?:IF EXISTS )?({_NAMES}) CASCADE"):
-            for schema in sorted({table.schema for table in self._tables} & set(self._parse(found[1]))):
-                tables = [Loss("Table", table.label) for table in self._tables if table.schema == schema]
-                yield Suspicion("drop-schema", f"Drops schema {schema} with its tables.", tables)
-        elif found := statement.match(rf"CREATE (?:TYPE|DOMAIN) ({QUALIFIED})"):
-            self._new_types.add(self._parse(found[1])[-1])
-        elif found := statement.match(rf"DROP (?:TYPE|DOMAIN|EXTENSION) (?:IF EXISTS )?({_NAMES}) CASCADE"):
-            if self._tables and not {self._parse(name)[-1] for name in found[1].split(",")} <= self._new_types:
-                yield Suspicion(
-                    "drop-cascade",
-                    f"Drops every column that depends on {found[1]}.",
-                    [Loss("Table", self._parse(found[1])[-1])],
-                )
-        elif self._tables and statement.match(r"DROP (DATABASE|OWNED)\b"):
+            for table in self._find(found["table"]):
+                self._follow_rename(table, found["actions"], certain=certain)
+                yield from self._drop_columns(table, found["actions"], certain=certain)
+        elif found := statement.match(_TRUNCATE):
+            yield from self._delete_rows("truncate", found["tables"])
+        elif found := statement.match(_DELETE):
+            has_condition = len(split_clauses(found["clauses"], r"\bWHERE\b")) > 1
+            if not has_condition:
+                yield from self._delete_rows("delete-without-where", found["table"])
+        elif found := statement.match(_DROP_SCHEMAS):
+            yield from self._drop_schemas(found["schemas"])
+        elif found := statement.match(_CREATE_TYPE):
+            self._new_types.add(self._unqualified(found["type"]))
+        elif found := statement.match(_DROP_TYPES):
+            yield from self._drop_types(found["types"])
+        elif self._tables and statement.match(_DROP_EVERYTHING):
             yield Suspicion("drop-database", "Drops a database, or everything that a role owns.")
 
-    def _drop_table(
-        self, table: _Tracked, statement: Statement, file: Sequence[Statement], *, certain: bool
-    ) -> Iterator[Suspicion]:
-        copy = self._find_rebuild(table, statement, file) if self._engine == "sqlite" else None
-        if copy is None:
-            yield Suspicion("drop-table", f"Drops table {table.label}.", [Loss("Table", table.label)])
-            if certain:
-                self._tables.remove(table)
-            return
-        everything = re.search(r"(^|[,.] ?)\*", copy[3])
-        selected = set(table.columns if everything else self._parse(copy[3]))
-        for column in sorted(table.columns - selected):
-            yield Suspicion(
-                "drop-column", f"Rebuilds {table.label} without column {column}.", [Loss("Column", table.label, column)]
-            )
-        table.name = self._parse(copy[1])[-1]
-        added = selected - table.columns  # by an earlier pending migration
-        table.columns = set(self._parse(copy[2])) - added if copy[2] else table.columns & selected
+    def _delete_rows(self, rule: str, names: str) -> Iterator[Suspicion]:
+        for table in self._find(names):
+            yield Suspicion(rule, f"Deletes all rows of {table.label}.", [Loss("Rows", table.label)])
 
-    def _find_rebuild(self, table: _Tracked, drop: Statement, file: Sequence[Statement]) -> re.Match[str] | None:
-        """Return the INSERT … SELECT that copied the table into its replacement, if the file rebuilds the table."""
+    def _drop_schemas(self, names: str) -> Iterator[Suspicion]:
+        for schema in sorted(set(self._parse(names))):
+            losses = [Loss("Table", table.label) for table in self._tables if table.schema == schema]
+            if losses:
+                yield Suspicion("drop-schema", f"Drops schema {schema} with its tables.", losses)
+
+    def _drop_types(self, names: str) -> Iterator[Suspicion]:
+        if self._tables and any(self._unqualified(name) not in self._new_types for name in names.split(",")):
+            loss = Loss("Table", self._unqualified(names))
+            yield Suspicion("drop-cascade", f"Drops every column that depends on {names}.", [loss])
+
+    def _drop_table(self, table: _Tracked, *, certain: bool) -> Iterator[Suspicion]:
+        yield Suspicion("drop-table", f"Drops table {table.label}.", [Loss("Table", table.label)])
+        if certain:
+            self._tables.remove(table)
+
+    def _drop_columns(self, table: _Tracked, actions: str, *, certain: bool) -> Iterator[Suspicion]:
+        for found in re.finditer(DROP_COLUMN, actions):
+            column = self._unqualified(found["column"])
+            if column in table.columns:
+                loss = Loss("Column", table.label, column)
+                yield Suspicion("drop-column", f"Drops column {column} of {table.label}.", [loss])
+                if certain:
+                    table.columns.remove(column)
+
+    def _follow_rename(self, table: _Tracked, actions: str, *, certain: bool) -> None:
+        """After a rename that may be skipped, the data can be under either name."""
+        if found := _RENAME_TO.match(actions):
+            if not certain:
+                self._tables.append(replace(table))
+            table.name = self._unqualified(found["new"])
+        elif found := _SET_SCHEMA.match(actions):
+            table.schema = self._unqualified(found["schema"])
+        elif found := _RENAME_COLUMN.match(actions):
+            old = self._unqualified(found["old"])
+            if old in table.columns:
+                if certain:
+                    table.columns.remove(old)
+                table.columns.add(self._unqualified(found["new"]))
+
+    def _rebuild_table(self, table: _Tracked, rebuild: _Rebuild) -> Iterator[Suspicion]:
+        for column in sorted(table.columns - rebuild.selected):
+            loss = Loss("Column", table.label, column)
+            yield Suspicion("drop-column", f"Rebuilds {table.label} without column {column}.", [loss])
+        table.name = rebuild.replacement
+        if rebuild.filled is None:
+            table.columns = table.columns & rebuild.selected
+        else:
+            added = rebuild.selected - table.columns  # by an earlier pending migration
+            table.columns = rebuild.filled - added
+
+    def _find_rebuild(self, table: _Tracked, drop: Statement, file: Sequence[Statement]) -> _Rebuild | None:
+        """A SQLite rebuild copies the rows before `drop`, and renames one of the two tables to the other's name."""
+        if self._engine != "sqlite":
+            return None
         renames = [
-            {self._parse(found[1])[-1], self._parse(found[2])[-1]}
+            {self._unqualified(found["old"]), self._unqualified(found["new"])}
             for statement in file
-            if (found := statement.match(rf"ALTER TABLE ({QUALIFIED}) RENAME TO ({IDENTIFIER})"))
+            if (found := statement.match(_RENAME_TABLE))
         ]
-        for statement in reversed(list(takewhile(lambda earlier: earlier is not drop, file))):
-            dropped = statement.match(rf"DROP TABLE (?:IF EXISTS )?({QUALIFIED})")
-            if dropped and self._parse(dropped[1])[-1] == table.name:
+        earlier = list(takewhile(lambda statement: statement is not drop, file))
+        for statement in reversed(earlier):
+            dropped = statement.match(_DROP_TABLE)
+            if dropped and self._unqualified(dropped["table"]) == table.name:
                 return None  # Any earlier copy belongs to an earlier rebuild.
             copy = statement.match(COPY_ROWS)
-            if copy and self._parse(copy[4])[-1] == table.name and {table.name, self._parse(copy[1])[-1]} in renames:
-                return copy
+            if copy is None or self._unqualified(copy["source"]) != table.name:
+                continue
+            replacement = self._unqualified(copy["target"])
+            if {table.name, replacement} in renames:
+                selected = table.columns if _ALL_COLUMNS.search(copy["selected"]) else self._parse(copy["selected"])
+                filled = set(self._parse(copy["columns"])) if copy["columns"] else None
+                return _Rebuild(replacement, set(selected), filled)
         return None
 
-    def _alter_table(self, table: _Tracked, actions: str, *, certain: bool) -> Iterator[Suspicion]:
-        if found := re.match(rf"RENAME TO ({IDENTIFIER})", actions, re.IGNORECASE):
-            if not certain:
-                self._tables.append(_Tracked(table.label, table.schema, table.name, table.columns))
-            table.name = self._parse(found[1])[0]
-        elif found := re.match(rf"SET SCHEMA ({IDENTIFIER})", actions, re.IGNORECASE):
-            table.schema = self._parse(found[1])[0]
-        elif found := re.match(rf"RENAME (?:COLUMN )?({IDENTIFIER}) TO ({IDENTIFIER})", actions, re.IGNORECASE):
-            old = self._parse(found[1])[0]
-            if old in table.columns:
-                table.columns -= {old} if certain else set()
-                table.columns.add(self._parse(found[2])[0])
-        for found in re.finditer(DROP_COLUMN, actions):
-            if (column := self._parse(found[1])[0]) in table.columns:
-                yield Suspicion(
-                    "drop-column", f"Drops column {column} of {table.label}.", [Loss("Column", table.label, column)]
-                )
-                table.columns -= {column} if certain else set()
-
     def _find(self, names: str) -> list[_Tracked]:
-        """Return the tables for a list of names. A name without a schema matches in every schema."""
+        """Return the tables for a list of names."""
         parsed = [self._parse(name) for name in re.findall(QUALIFIED, names)]
-        return [
-            table
-            for table in self._tables
-            if any(
-                name[-1] == table.name and (not table.schema or name[-2:-1] in ((), (table.schema,))) for name in parsed
-            )
-        ]
+        return [table for table in self._tables if any(map(table.has_name, parsed))]
+
+    def _unqualified(self, name: str) -> str:
+        return self._parse(name)[-1]
 
     def _parse(self, text: str) -> tuple[str, ...]:
         return parse_name(text, self._engine)
