@@ -2,6 +2,7 @@
 
 Two major versions can print the same view or expression differently. Such pairs are recorded right after the copy, when
 both are known to come from one dump, and count as equal for as long as neither changes. Later pairs need consent.
+So do the details that pg_dump does not reproduce, such as a child table's column that lacks its parent's NOT NULL.
 """
 
 from __future__ import annotations
@@ -65,6 +66,10 @@ _COLUMN = f"{_RELATION} || '.' || attname"
 _ATTRIBUTES = "relations c JOIN pg_attribute ON attrelid = c.oid AND attnum > 0 AND NOT attisdropped"
 _FUNCTIONS = f"pg_proc o WHERE {user_object('o', 'pronamespace')}"
 _NAME = _identity("o")
+# PostgreSQL stores DEFAULT NULL for types such as timestamp(3). It matters only if it overrides a domain's default.
+# A larger expression that begins with NULL is printed in parentheses.
+_NULL_DEFAULT = """pg_get_expr(adbin, adrelid) ~ '^NULL(::|$)'
+    AND NOT EXISTS (SELECT FROM pg_type t WHERE t.oid = atttypid AND typdefault IS NOT NULL)"""
 
 # By kind: the object's name, its definition, and the rows to read.
 _EXACT = {
@@ -109,7 +114,7 @@ _VERSION_DEPENDENT = {
     "default of": (
         _COLUMN,
         "pg_get_expr(adbin, adrelid)",
-        f"{_ATTRIBUTES} JOIN pg_attrdef ON (adrelid, adnum) = (attrelid, attnum)",
+        f"{_ATTRIBUTES} JOIN pg_attrdef ON (adrelid, adnum) = (attrelid, attnum) WHERE NOT ({_NULL_DEFAULT})",
     ),
     "constraint": (
         _NAME,
@@ -178,12 +183,20 @@ _VERSION_DEPENDENT = {
         f"pg_event_trigger o WHERE {user_object('o')} AND evtname <> '{KEY_WATCH}'",
     ),
 }
+# For messages, where the hashed fields would be unreadable.
+_SHOWN = {
+    "column": f"""format_type(atttypid, atttypmod), CASE WHEN attnotnull THEN 'NOT NULL' END,
+        CASE WHEN attgenerated <> '' THEN 'GENERATED' END, CASE WHEN attidentity <> '' THEN 'IDENTITY' END,
+        'COLLATE ' || nullif(attcollation, 0)::regcollation, nullif({_grants("attacl")}, '{{}}')""",
+    "index": "pg_get_indexdef(indexrelid)",
+}
 _DESCRIBE = f"""
     WITH relations AS (SELECT * FROM pg_class c WHERE relkind NOT IN ('i', 'I') AND {IMPORTED_RELATION}
                        AND (relkind <> 'c' OR reltype IN (SELECT o.oid FROM pg_type o WHERE {user_object("o")})))
 """ + " UNION ALL ".join(
     f"""SELECT '{kind}', ({name})::text COLLATE "C",
-               CASE WHEN $2 THEN concat_ws(' ', {definition}) COLLATE "C" ELSE {row_hash(definition)}::text END
+               CASE WHEN $2 THEN concat_ws(' ', {_SHOWN.get(kind, definition)}) COLLATE "C"
+                    ELSE {row_hash(definition)}::text END
         FROM {rows}"""
     for kind, (name, definition, rows) in (_EXACT | _VERSION_DEPENDENT).items()
 )
@@ -237,6 +250,14 @@ def equivalents(source: Description, target: Description) -> dict[str, list[str 
     }
 
 
+def changed_by_dump(source: Description, target: Description) -> dict[str, list[str | None]]:
+    """Return the other differences of a fresh copy that the user may accept. A missing table or column is not one."""
+    in_both = {key for key in source.keys() & target.keys() if key.startswith(("column:", "sequence:"))}
+    in_one = {key for key in source.keys() ^ target.keys() if key.startswith(("default of:", "constraint:", "index:"))}
+    pairs = {key: [source.get(key), target.get(key)] for key in sorted(in_both | in_one)}
+    return {key: pair for key, pair in pairs.items() if pair[0] != pair[1]}
+
+
 def fingerprints(*descriptions: Description) -> list[str]:
     """Return a short hash of each printed definition. Those of two equal schemas show later which side has changed."""
     return sorted({digest({key: each[key]})[:10] for each in descriptions for key in each if _is_printed(key)})
@@ -261,7 +282,7 @@ def differences(source: Description, target: Description, equivalent: Mapping[st
             continue
         if not all(pair):
             found.append(f"{key.replace(':', '', 1)}: only on the {'source' if key in source else 'target'}")
-        elif pair not in equivalent.values():  # 0.4.0 stored functions under other keys.
+        elif not _is_printed(key) or pair not in equivalent.values():  # 0.4.0 stored functions under other keys.
             found.append(f"{key.replace(':', '', 1)}: differs")
     return found
 

@@ -124,7 +124,7 @@ async def complete_copy(run: ImportRun) -> None:
             "The source's schema changed during the copy. Hold migrations, and run `start` again.",
             reason=Reason.SOURCE_CHANGED,
         )
-    state.equivalent = description.equivalents(ours, theirs)
+    state.equivalent |= description.equivalents(ours, theirs)
     if found := description.differences(ours, theirs, state.equivalent):
         raise Refused(f"The copy's schema is not the source's: {format_names(found)}.", reason=DIFFERS)
     state.agreed = description.fingerprints(ours, theirs) if run.source.major != run.target.major else None

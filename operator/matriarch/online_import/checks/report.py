@@ -70,6 +70,7 @@ async def check(run: ImportRun, earlier: State | None) -> CheckReport:
             if all(finding.severity != "obstacle" for finding in basics):
                 trial = replace(run, state=replace(deepcopy(run.state), omissions=[]), is_trial=True)
                 tried, expressions = await try_schema(trial, expressions, has_copy=earlier is not None)
+                run.state.equivalent = trial.state.equivalent  # `start` continues only with consent to these.
             findings += tried + await search_path_findings(source, expressions)
     return CheckReport(
         source_version=source.major,

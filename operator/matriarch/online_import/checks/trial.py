@@ -98,8 +98,11 @@ async def _compare(run: ImportRun) -> list[Finding]:
     state = run.state
     await scope.leave_out(target, state.left_out)
     ours, theirs = await description.describe_both(run)
-    differences = description.differences(ours, theirs, description.equivalents(ours, theirs))
+    state.equivalent = description.changed_by_dump(ours, theirs)
+    differences = description.differences(ours, theirs, state.equivalent | description.equivalents(ours, theirs))
     found = about(Finding("obstacle", DIFFERS, "The copy's schema would not be the source's"), differences)
+    if state.equivalent:
+        found += await _ask_about_changes(run)
     for rows in await paused_tables.filled_configuration(source):
         table = rows.table
         writable = "(nspname, relname) = ($1, $2) AND has_table_privilege(c.oid, 'INSERT')"
@@ -110,6 +113,16 @@ async def _compare(run: ImportRun) -> list[Finding]:
             found.append(Finding("obstacle", "ExtensionRows", message, fix))
     found += [Finding("warning", "NotCopied", text) for text in (*state.warnings, *state.omissions)]
     return found + await compare_logins(run)
+
+
+async def _ask_about_changes(run: ImportRun) -> list[Finding]:
+    sides = await description.describe_both(run, as_text=True)
+    changes = []
+    for key in run.state.equivalent:
+        old, new = (side.get(key, "none") for side in sides)
+        changes.append(f"{key.replace(':', '', 1)} (source: {old}; target: {new})")
+    fix = "Continue only if the application works with the target's definitions, or else change the source."
+    return about(Finding("consent", "DefinitionChanges", "pg_dump does not reproduce these exactly", fix), changes)
 
 
 async def _compare_extensions(run: ImportRun) -> list[Finding]:
