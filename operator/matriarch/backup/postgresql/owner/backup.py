@@ -78,6 +78,8 @@ async def read_scope(session: Session, database: str, warn: Callable[[str], None
     limits = await read_restore_limits(session)
     if limits.obstacle:
         warn(f"This role cannot restore {database} in place, because {limits.obstacle}.")
+    if limits.lock_warning:
+        warn(f"Database {database}: {limits.lock_warning}")
     if limits.outside_triggers:
         warn(
             f"If these outside triggers in {database} are dropped, this role's restore does not recreate them: "

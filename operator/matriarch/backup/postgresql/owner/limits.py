@@ -2,20 +2,41 @@
 
 from __future__ import annotations
 
+import math
 from dataclasses import dataclass
 
 from matriarch.backup.postgresql.owner.plan import NEED_SUPERUSER
-from matriarch.backup.postgresql.owner.replaced import read_dependents, read_objects
+from matriarch.backup.postgresql.owner.replaced import estimate_locks, read_dependents, read_objects
 from matriarch.backup.postgresql.owner.schemas import read_schemas
 from matriarch.sql.server import Session
 
 _NAMED = 20  # objects per message
+_LOCK_HEADROOM = 1.25  # for other sessions, and for more tables
+# The server's lock table has max_locks_per_transaction entries for each of these, and one transaction may use them all.
+_LOCK_TABLE = """
+    SELECT current_setting('max_locks_per_transaction')::int, sum(setting::int) FROM pg_settings
+    WHERE name IN ('max_connections', 'max_prepared_transactions', 'max_worker_processes', 'max_wal_senders',
+                   'autovacuum_max_workers')
+"""
 
 
 @dataclass(frozen=True, slots=True)
 class RestoreLimits:
     obstacle: str | None = None  # a clause that follows "because"
     outside_triggers: tuple[str, ...] = ()
+    lock_warning: str | None = None
+
+
+def lock_warning(locks: int, per_transaction: int, processes: int) -> str | None:
+    """The lock table can grow into spare shared memory, so a restore beyond its size may still succeed."""
+    capacity = per_transaction * processes
+    if locks <= capacity:
+        return None
+    needed = math.ceil(locks * _LOCK_HEADROOM / processes)
+    return (
+        f"This role's restore in place may fail: it needs about {locks} locks, and the server reserves {capacity}. "
+        f"Raise max_locks_per_transaction from {per_transaction} to {needed}, which needs a restart."
+    )
 
 
 async def read_restore_limits(session: Session) -> RestoreLimits:
@@ -32,4 +53,6 @@ async def read_restore_limits(session: Session) -> RestoreLimits:
         return RestoreLimits(f"the extension {name} needs a superuser")
     dependents, triggers = await read_dependents(session, objects)
     obstacle = f"outside objects depend on the role's own: {'; '.join(dependents[:_NAMED])}" if dependents else None
-    return RestoreLimits(obstacle, tuple(triggers)[:_NAMED])
+    ((per_transaction, processes),) = await session.fetch(_LOCK_TABLE)
+    locks = await estimate_locks(session, objects)
+    return RestoreLimits(obstacle, tuple(triggers)[:_NAMED], lock_warning(locks, per_transaction, processes))

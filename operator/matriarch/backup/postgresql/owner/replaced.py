@@ -34,7 +34,7 @@ _OBJECTS = """
 # Whatever DROP … CASCADE would reach besides the objects and their parts, such as indexes and triggers. A partition or
 # a statistics object is no such part, because it has a schema and an owner of its own. Nor is a table's entry in the
 # EXCEPT clause of a publication FOR ALL TABLES (PostgreSQL 19): without it, the restored rows would be published.
-_DEPENDENTS = """
+_WITH_REPLACED = """
     WITH RECURSIVE replaced(classid, objid) AS (
         SELECT * FROM unnest($1::oid[], $2::oid[])
         UNION
@@ -46,6 +46,8 @@ _DEPENDENTS = """
               AND NOT EXISTS (SELECT FROM pg_publication_rel m JOIN pg_publication p ON p.oid = m.prpubid
                               WHERE (m.tableoid, m.oid) = (d.classid, d.objid)
                                 AND (NOT pg_has_role(p.pubowner, 'USAGE') OR p.puballtables)))
+"""
+_DEPENDENTS = f"""{_WITH_REPLACED}
     SELECT DISTINCT pg_describe_object(d.classid, d.objid, d.objsubid) AS dependent,
            (SELECT oid FROM pg_proc WHERE (tableoid, oid) = (d.refclassid, d.refobjid)
             AND prorettype IN ('trigger'::regtype, 'event_trigger'::regtype)) AS trigger_function
@@ -55,7 +57,14 @@ _DEPENDENTS = """
     SELECT format('subscription %I', subname), NULL FROM pg_subscription WHERE oid IN (
         SELECT srsubid FROM pg_subscription_rel JOIN replaced ON (classid, objid) = ('pg_class'::regclass, srrelid))
     ORDER BY 1
-"""
+"""  # noqa: S608 - made of constants
+# Every dropped part is locked. Of the new parts, only relations, constraints and functions are.
+_LOCKS = f"""{_WITH_REPLACED}
+    SELECT count(*) + count(*) FILTER (WHERE classid::regclass::text IN ('pg_class', 'pg_constraint', 'pg_proc'))
+    FROM replaced
+"""  # noqa: S608 - made of constants
+_LOCKS_PER_TABLE = 5  # its new row type, and the table that keeps its rows, with a type, a TOAST table and its index
+_CATALOG_LOCKS = 100
 
 # A copy must not depend on a type or collation that is about to be dropped. OIDs from 16384 are user-defined.
 _COLUMNS = """
@@ -97,6 +106,13 @@ async def lock_tables(session: Session, objects: Sequence[SchemaObject]) -> None
         await session.execute(f"GRANT SELECT, UPDATE ON {name} TO {owner}")  # to copy and to lock it
     if tables := [f"ONLY {table.identity}" for table in objects if table.kind == "table"]:
         await session.execute(f"LOCK TABLE {', '.join(tables)}")
+
+
+async def estimate_locks(session: Session, objects: Sequence[SchemaObject]) -> int:
+    """Return about how many locks one transaction holds after it has kept, dropped and recreated the objects."""
+    parts: int = await session.fetchval(_LOCKS, [o.catalog for o in objects], [o.oid for o in objects])
+    tables = sum(o.kind == "table" for o in objects)
+    return parts + tables * _LOCKS_PER_TABLE + _CATALOG_LOCKS
 
 
 async def read_dependents(session: Session, objects: Sequence[SchemaObject]) -> tuple[list[str], dict[str, int]]:
