@@ -29,8 +29,11 @@ START_DELAY = 1.0
 GRANT_INTERVAL = 60.0
 RETRY_INTERVAL = 10.0
 
+NICE = 5
+"""Below the heartbeat and the agent, but above PostgreSQL (19): diagnosis is needed most when clients use all CPU."""
+
 # The kernel kills the monitor when the agent dies, so that a restarted agent finds the ports free.
-_COMMAND = ("setpriv", "--pdeathsig", "KILL", "nice", "-n", "19", sys.executable, "-m", "matriarch.monitor")
+_COMMAND = ("setpriv", "--pdeathsig", "KILL", "nice", "-n", str(NICE), sys.executable, "-m", "matriarch.monitor")
 
 
 class MonitorProcess:

@@ -6,12 +6,13 @@ Each check has its own queries. One that fails is reported as skipped, and the o
 from __future__ import annotations
 
 import contextlib
+import time
 from collections import Counter
 from collections.abc import Iterator
 from dataclasses import dataclass, field, replace
 
 from matriarch.common.error_text import safe_error_text
-from matriarch.common.errors import MatriarchError
+from matriarch.common.errors import MatriarchError, Unavailable
 from matriarch.insights.postgresql import health_collectors as collectors
 from matriarch.insights.postgresql import health_rules as rules
 from matriarch.insights.postgresql.activity import read_activity
@@ -51,11 +52,14 @@ async def health_findings(server: Server) -> tuple[list[Finding], list[str | Ski
     Raises MatriarchError if the server cannot be read at all.
     """
     results = _Results()
+    deadline = time.monotonic() + server.report_seconds / 2  # the other half is for queries and indexes
     async with open_reader(server.connect, server.statistics_database, results.notes) as reader:
         databases = await list_databases(server, reader)
         await _check_server(reader, server.instance, results)
     for database in databases:
         with results.checks({"indexes": "invalid indexes", "resources": "tables and sequences"}, database):
+            if time.monotonic() > deadline:
+                raise Unavailable("the analysis ran out of time")
             await _check_database(server, database, results)
     findings = _worst_of_each_kind(results.findings, results.notes)
     return findings, [*results.notes, *results.skipped]

@@ -38,13 +38,14 @@ _SEVERITIES = ("critical", "warning", "info")
 
 
 async def build_report(server: Server, store: HistoryStore, now: float) -> Report:
+    report_deadline = time.monotonic() + server.report_seconds
     async with transaction(server.connect, server.statistics_database) as connection:
         workload = await read_workload(connection, server, store, now)
         databases = await list_databases(connection, server)
         standbys = await read_standbys(connection)
     analysis = _Analysis(server, [*workload.notes], [*workload.skipped])
     health = await analysis.check_health()
-    deadline = time.monotonic() + PLANNING_SECONDS
+    deadline = min(time.monotonic() + PLANNING_SECONDS, report_deadline)
 
     usage = await asyncio.to_thread(store.index_usage)
     current = None if standbys is None else index_findings.current_usage(server.instance, standbys, usage, now)
@@ -68,8 +69,12 @@ async def build_report(server: Server, store: HistoryStore, now: float) -> Repor
         ]
     findings: list[Finding] = []
     for database in list(busiest)[:MAX_DATABASES]:
-        catalog = await analysis.read_catalog(database)
         statements = [one for one in workload.statements if one.database == database]
+        if time.monotonic() > report_deadline:
+            analysis.skipped.append(SkippedCheck("indexes", "indexes", _OUT_OF_TIME.cause, _OUT_OF_TIME.fix, database))
+            findings += query_findings(statements, [])
+            continue
+        catalog = await analysis.read_catalog(database)
         statements = await analysis.plan(database, statements, deadline)
         if catalog is None:
             findings += query_findings(statements, [])

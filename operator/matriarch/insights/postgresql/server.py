@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
@@ -26,3 +27,5 @@ class Server:
     """The database from which server-wide statistics, including `pg_stat_statements`, are read."""
     databases: tuple[str, ...] | None = None
     """The databases to analyze. None means all that accept connections."""
+    report_seconds: float = math.inf
+    """After this time, a report skips the remaining databases, so that a busy server still gets a partial one."""

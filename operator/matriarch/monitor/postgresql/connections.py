@@ -17,7 +17,7 @@ from matriarch.sql import sessions
 Connection: TypeAlias = "asyncpg.Connection[asyncpg.Record]"
 
 STATISTICS_DATABASE = "postgres"
-CONNECT_TIMEOUT = 3.0  # seconds
+CONNECT_TIMEOUT = 8.0  # seconds; a new backend shares the CPU limit equally with every busy client
 STATEMENT_TIMEOUT = 5.0  # seconds
 DATABASE_ERRORS = (asyncpg.PostgresError, asyncpg.InterfaceError, asyncpg.InternalClientError, OSError)
 

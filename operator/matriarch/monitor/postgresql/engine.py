@@ -15,6 +15,8 @@ from matriarch.monitor.postgresql.exporter import Exporter
 from matriarch.monitor.settings import Settings
 from matriarch.postgres.monitoring import INSIGHTS_ROLE, MONITOR_ROLE
 
+REPORT_SECONDS = 40.0  # leaves time to finish the current database before `analysis.TIMEOUT`
+
 
 class PostgresEngine:
     def __init__(self, settings: Settings) -> None:
@@ -24,6 +26,7 @@ class PostgresEngine:
             connect=lambda database: connect(config, MONITOR_ROLE, database),
             connect_as_owner=lambda database: connect(config, INSIGHTS_ROLE, database),
             statistics_database=STATISTICS_DATABASE,
+            report_seconds=REPORT_SECONDS,
         )
         self.source = PostgresSource(server, settings.history_path, extra_metrics=self._extra_metrics)
         self._volume_usage = settings.volume_usage

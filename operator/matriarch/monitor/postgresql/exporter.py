@@ -30,8 +30,8 @@ from matriarch.postgres.monitoring import INSIGHTS_ROLE
 log = logging.getLogger(__name__)
 
 # In seconds.
-SERVER_TIMEOUT = 5.0
-COLLECTOR_TIMEOUT = 2.0
+SERVER_TIMEOUT = 8.0  # Prometheus waits for 10 by default
+COLLECTOR_TIMEOUT = 4.0
 BACKGROUND_WAIT = 0.3
 SIZES_MAX_AGE = 30.0
 SIZES_TIMEOUT = 15.0  # for each database
@@ -59,6 +59,7 @@ class Exporter:
         self._latency = QueryLatency()
         self._sizes = Cached(self._collect_sizes, SIZES_MAX_AGE)
         self._custom = Cached(self._collect_custom, CUSTOM_MAX_AGE)
+        self._last_settings = Metrics()  # alerts divide by these, so they stay when a scrape times out
         self._failures: dict[_Step, _Failure] = {}
         """The error of each step that failed at its last attempt."""
 
@@ -68,6 +69,7 @@ class Exporter:
         with self._attempt("server"):
             async with asyncio.timeout(SERVER_TIMEOUT), session(self._settings.config) as connection:
                 await self._collect_server(metrics, connection)
+        metrics.include(self._last_settings)
         is_up = "pg_static" in metrics.families
         custom: dict[str, Metrics | None] | None = None
         if is_up:
@@ -93,13 +95,22 @@ class Exporter:
         version = await connection.fetchval("SELECT version()")
         short_version = f"{version.split()[1]}.0"
         metrics.add("pg_static", "PostgreSQL's version.", 1, {"version": version, "short_version": short_version})
+        is_first = not self._last_settings.families
+        if is_first:  # otherwise they come late, because they rarely change
+            await self._read_settings(connection)
         for collector in collectors.SERVER_COLLECTORS:
             with self._attempt(collector.prefix):
                 collector.add_rows(metrics, await connection.fetch(collector.sql, timeout=COLLECTOR_TIMEOUT))
-        with self._attempt("pg_settings"):
-            collectors.add_settings(metrics, await connection.fetch(collectors.SETTINGS_SQL))
+        if not is_first:
+            await self._read_settings(connection)
         with self._attempt("pg_stat_statements"):
             await add_statements(metrics, connection, self._latency)
+
+    async def _read_settings(self, connection: Connection) -> None:
+        with self._attempt("pg_settings"):
+            current = Metrics()
+            collectors.add_settings(current, await connection.fetch(collectors.SETTINGS_SQL))
+            self._last_settings = current
 
     async def _collect_sizes(self) -> Metrics:
         config = self._settings.config

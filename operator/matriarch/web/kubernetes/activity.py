@@ -15,7 +15,7 @@ from matriarch.resources.members import members, owner_of
 from matriarch.web.kubernetes import clusters, lookup
 from matriarch.web.kubernetes.monitors import MonitorReader, QueryTextAccess, query_text_access
 
-INSTANCE_TIMEOUT = 8.0  # seconds
+INSTANCE_TIMEOUT = 15.0  # seconds
 
 _Results = dict[str, Activity | MatriarchError]
 
