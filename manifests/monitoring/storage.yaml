@@ -62,15 +62,17 @@ spec:
             summary: "At its current growth, the volume of {{ $labels.namespace }}/{{ $labels.instance }} is full within 12 hours."
             runbook: docs/runbooks/MatriarchVolumeFillingUp.md
         - alert: MatriarchSlotInactive
-          # The replicas' copies of a slot are always inactive.
+          # The replicas' copies of a slot are always inactive. The second metric has only a replica's own slots, such
+          # as one without `failover` that stayed on a former primary.
           expr: >-
-            max by (namespace, cluster, slot_name) (
+            max by (namespace, cluster, instance, slot_name) (
             pg_replication_slot_slot_is_active{slot_type="logical"} and on (namespace, cluster, instance) pg_replication_is_replica == 0
             ) == 0
+            or max by (namespace, cluster, instance, slot_name) (matriarch_replica_slot_inactive_seconds) > 120
           for: 30m
           labels: {severity: warning}
           annotations:
-            summary: "The logical slot {{ $labels.slot_name }} of {{ $labels.namespace }}/{{ $labels.cluster }} has no consumer."
+            summary: "The logical slot {{ $labels.slot_name }} of {{ $labels.namespace }}/{{ $labels.cluster }} has no consumer. To drop it, run SELECT pg_drop_replication_slot('{{ $labels.slot_name }}') on {{ $labels.instance }}."
             runbook: docs/runbooks/MatriarchSlotInactive.md
         - alert: MatriarchSlotRetainsWal
           # A slot is lost when it retains a fifth of the volume.

@@ -31,6 +31,7 @@ from matriarch.agent.memory import configure_memory, trim_heap
 from matriarch.agent.monitoring import MonitorProcess
 from matriarch.agent.peers import Peers
 from matriarch.agent.postgres import files as postgres_files
+from matriarch.agent.postgres.crash import CrashInspector
 from matriarch.agent.postgres.facts import Identity, Paths
 from matriarch.agent.postgres.server import Server
 from matriarch.agent.primary import demotion, shutdown
@@ -54,6 +55,8 @@ from matriarch.decide.ha.lease import LeaseState
 from matriarch.decide.ha.member import Member
 
 log = logging.getLogger("matriarch.agent")
+
+SAME_EXIT = 10 * SECOND  # a crash that was recorded this recently is the exit that the supervisor reports
 
 
 async def _list_replaced_data(instance: Instance) -> tuple[str, ...]:
@@ -144,6 +147,7 @@ class Agent:
 
     async def _events(self) -> None:
         """Handle events from the supervisor. Return when the Pod must terminate."""
+        inspector = CrashInspector(self.instance.server.paths.socket_dir)
         while True:
             event = await self.instance.supervisor.events.get()
             match event:
@@ -156,7 +160,15 @@ class Agent:
                     except MatriarchError as e:
                         log.error("cannot handle the exit of PostgreSQL: %s", e)
                         self.instance.report.reason = str(e)
+                    self._record_exit(inspector.cause(event.status))  # after the fence, which must not wait
                     self.instance.wake_loop()
+
+    def _record_exit(self, cause: str) -> None:
+        """Keep the cause if a primary has crashed. The main loop may have noticed the crash before this event."""
+        postgres = self.instance.postgres
+        if postgres.started_as_primary:
+            has_crashed = any(was_primary and boottime() - at < SAME_EXIT for at, was_primary in postgres.crashes)
+            postgres.crash_cause = cause if has_crashed else ""
 
     async def _guard(self) -> None:
         """Kill a deposed primary immediately, even while the main loop is waiting for something else."""

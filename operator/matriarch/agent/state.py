@@ -55,6 +55,7 @@ class PostgresState:
     stopping: int = 0  # above 0 while PostgreSQL is being stopped on purpose; the loop then does nothing
     last_served: int = field(default_factory=boottime)  # when PostgreSQL last ran normally
     crashes: list[tuple[int, bool]] = field(default_factory=list)  # (time, was primary)
+    crash_cause: str = ""  # set if its last run as primary ended in a crash; see `decide/ha/failover_cause.py`
 
 
 @dataclass(slots=True)
@@ -142,6 +143,7 @@ class StandbyState:
     diagnosis: dict[str, Any] | None = None  # the current diagnosis of replica repair, for the status
     stalled_since: datetime | None = None  # no WAL since then (`decide/instance/replication_stall.py`)
     frozen_since: int = 0  # accepts no connections since then (`decide/instance/frozen.py`)
+    unused_slots: tuple[str, ...] = ()  # logical slots without a consumer, at the last successful poll
     source_idle_until: float = 0.0  # Unix time up to which the followed archive has no further writes
 
 

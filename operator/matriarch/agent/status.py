@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import time
+from contextlib import suppress
 from typing import Any
 
 from matriarch.agent.clock import SECOND, boottime
@@ -13,6 +14,7 @@ from matriarch.common.architecture import node_architecture
 from matriarch.common.errors import MatriarchError
 from matriarch.decide.ha.lease_codec import encode
 from matriarch.decide.ha.member import Member
+from matriarch.decide.instance import unused_slots
 from matriarch.postgres.conninfo import STREAM_ROLE
 from matriarch.postgres.lsn import format_lsn
 
@@ -111,10 +113,12 @@ async def instance_status(instance: Instance) -> dict[str, Any]:
         "refusal": instance.election.refusal,
         "outdated": instance.fencing.stale_reason,
         "stuck": instance.primary.stuck_reason if role == "primary" else "",
+        "crash": instance.postgres.crash_cause if role != "primary" else "",
         "slow": instance.primary.slow_cause,
         "warnings": sorted(
             (
                 *instance.report.warnings.values(),
+                *(await _slot_warnings(instance) if role == "replica" else ()),
                 *(
                     (
                         *instance.primary.bootstrap_warnings,
@@ -203,3 +207,9 @@ async def _logical(instance: Instance) -> list[str]:
         return sorted(s.name for s in await instance.server.logical.failover_slots(timeout=1.0) if s.usable)
     except MatriarchError:
         return []
+
+
+async def _slot_warnings(instance: Instance) -> tuple[str, ...]:
+    with suppress(MatriarchError):
+        instance.standby.unused_slots = await instance.server.logical.unused_on_standby(timeout=0.2)
+    return unused_slots.warnings(instance.standby.unused_slots, instance.env.namespace, instance.env.instance)

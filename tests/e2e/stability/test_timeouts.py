@@ -72,7 +72,8 @@ def test_a_stall_of_all_volumes_is_reported_and_restarts_nothing(run, orders):
 
 def wait_for_failover(cluster, old_primary, cause):
     wait("a new primary", lambda: cluster.status().get("primary", old_primary) != old_primary or None, timeout=150)
-    assert cluster.status()["lastFailoverCause"] == describe_cause(cause, old_primary)
+    expected = describe_cause(cause, old_primary)
+    wait(expected, lambda: cluster.status()["lastFailoverCause"] == expected or None, timeout=30, show=cluster.describe)
 
 
 def test_a_stall_of_the_primarys_volume_fails_over(run, orders):
@@ -99,7 +100,7 @@ def test_a_crash_fails_over_while_the_api_server_is_slow(run, orders, nodes):
         with responses_delayed(nodes.cluster):
             time.sleep(25)  # until the agents have seen a slow response, the API server counts as unavailable
             send(postmaster(trial.primary.processes()), signal.SIGKILL)
-            wait_for_failover(orders, trial.primary.instance, "fenced")
+            wait_for_failover(orders, trial.primary.instance, "process-killed")
 
     run(crash, epochs=4)
 

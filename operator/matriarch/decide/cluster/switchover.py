@@ -53,10 +53,10 @@ def update_saved_state(facts: ClusterSnapshot, now: datetime) -> SavedState:
     if facts.holder is not None and facts.holder != memory.holder:
         requested = running is not None and running.state == "running" and running.to == facts.holder
         if memory.holder is not None and not requested:
-            cause = describe_cause(lease.cause, memory.holder) if lease is not None and not facts.follows else ""
+            cause = describe_cause(_failover_cause(facts, memory.holder), memory.holder)
             memory = replace(memory, failed_over=now, failover_cause=cause)
         memory = replace(memory, holder=facts.holder)
-    memory = _with_oom_cause(facts, memory)
+    memory = _with_refined_cause(facts, memory)
     wanted = facts.desired.primary
     if wanted != memory.primary_handled and (wanted is None or wanted == facts.holder):
         memory = replace(memory, primary_handled=wanted)
@@ -65,12 +65,30 @@ def update_saved_state(facts: ClusterSnapshot, now: datetime) -> SavedState:
     return memory
 
 
-def _with_oom_cause(facts: ClusterSnapshot, memory: SavedState) -> SavedState:
-    """Refine the failover's cause. The kubelet usually reports an OOM kill only after the failover."""
+def _failover_cause(facts: ClusterSnapshot, old_primary: str) -> str:
+    """Return the cause of a failover that has just happened. A Pod that is deleted later did not cause it."""
+    recorded = facts.lease.cause if facts.lease is not None and not facts.follows else ""
+    old = facts.get(old_primary)
+    if old is None or recorded not in ("fenced", "gone", "switchover"):
+        return recorded
+    pod = old.pod
+    if pod is None or pod.terminating or not (pod.ip or pod.running):  # the last is a replacement that has not started
+        return "deleted"
+    down_since = facts.memory.down_since
+    is_replacement = pod.created is not None and down_since is not None and pod.created >= down_since
+    has_crashed = old.agent is not None and bool(old.agent.crash)
+    return "deleted" if is_replacement and not has_crashed else recorded
+
+
+def _with_refined_cause(facts: ClusterSnapshot, memory: SavedState) -> SavedState:
+    """Add what the old primary's agent or kubelet reports, which can be after the failover."""
     for i in facts.instances:
+        crash = describe_cause(i.agent.crash, i.name) if i.agent is not None else ""
+        if crash and memory.failover_cause == describe_cause("fenced", i.name):
+            return replace(memory, failover_cause=crash)
         if i.pod is None or i.pod.oom_killed_at is None or memory.failed_over is None:
             continue
-        was_killed = memory.failover_cause == describe_cause("gone", i.name)
+        was_killed = memory.failover_cause in (describe_cause("gone", i.name), describe_cause("fenced", i.name))
         if was_killed and abs(memory.failed_over - i.pod.oom_killed_at) < timedelta(minutes=1):
             return replace(memory, failover_cause=describe_cause("memory", i.name))
     return memory

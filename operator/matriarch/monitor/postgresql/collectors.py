@@ -153,6 +153,14 @@ SERVER_COLLECTORS = (
         ("slot_name", "slot_type"),
     ),
     Collector(
+        "matriarch_replica_slot",
+        "A logical slot on a replica that is not a copy of the primary's",
+        """SELECT slot_name, coalesce(extract(epoch FROM now() - inactive_since), 0) AS inactive_seconds
+             FROM pg_replication_slots
+            WHERE pg_is_in_recovery() AND slot_type = 'logical' AND NOT (synced OR temporary) LIMIT 100""",
+        ("slot_name",),
+    ),
+    Collector(
         "pg_stat_archiver",
         "WAL archiving",
         """SELECT archived_count, failed_count, extract(epoch FROM now() - last_archived_time) AS last_archive_age

@@ -23,3 +23,38 @@ def test_cause(recorded, oom_age, reported):
     assert saved.failover_cause == describe_cause(reported, "orders-1")
     (event,) = change_events(facts.memory, saved)
     assert event.message.endswith(saved.failover_cause)
+
+
+def with_old_primary(facts, **changes):
+    old, *others = facts.instances
+    return replace(facts, instances=(replace(old, **changes), *others))
+
+
+def after_failover(world, recorded):
+    facts = world.facts()
+    return replace(facts, lease=replace(facts.lease, holder=facts.lease.voters[0], cause=recorded))
+
+
+@pytest.mark.parametrize(
+    ("recorded", "reported"),
+    [("fenced", "deleted"), ("gone", "deleted"), ("switchover", "deleted"), ("silent", "silent"), ("disk", "disk")],
+)
+def test_deleted_pod(recorded, reported):
+    w = ready(3)
+    facts = after_failover(w, recorded)
+    facts = replace(facts, memory=replace(facts.memory, down_since=w.now))
+    old = w.pods["orders-1"]
+    for pod in (None, replace(old, terminating=True), replace(old, ip="", running=False), replace(old, created=w.now)):
+        saved = update_saved_state(with_old_primary(facts, pod=pod), w.now)
+        assert saved.failover_cause == describe_cause(reported, "orders-1")
+
+
+def test_crash_is_added_when_the_agent_reports_it_and_outlasts_the_pod():
+    w = ready(3)
+    facts = after_failover(w, "fenced")
+    crashed = with_old_primary(facts, agent=replace(facts.instances[0].agent, crash="process-memory"))
+    deleted = with_old_primary(facts, pod=None, agent=None)
+    saved = facts.memory
+    for observed, cause in ((facts, "fenced"), (crashed, "process-memory"), (deleted, "process-memory")):
+        saved = update_saved_state(replace(observed, memory=saved), w.now)
+        assert saved.failover_cause == describe_cause(cause, "orders-1")

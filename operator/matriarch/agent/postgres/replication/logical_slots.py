@@ -29,6 +29,17 @@ SELECT slot_name AS name, active_pid AS pid, synced, temporary, invalidation_rea
  WHERE slot_type = 'logical' AND failover
 """
 
+# A demotion restarts PostgreSQL, which resets inactive_since. A slot that was read since then has a consumer here, and
+# one that polls with SQL functions leaves it inactive most of the time.
+_UNUSED_ON_STANDBY = """
+SELECT slot_name
+  FROM pg_replication_slots
+ WHERE pg_is_in_recovery() AND slot_type = 'logical' AND NOT (failover OR synced OR temporary OR active)
+   AND inactive_since < greatest(pg_postmaster_start_time() + '5 s', now() - interval '30 min')
+   AND inactive_since < now() - interval '5 s'
+ ORDER BY 1
+"""
+
 _CONSUMERS = "SELECT active_pid AS pid FROM pg_replication_slots WHERE slot_type = 'logical' AND active_pid IS NOT NULL"
 
 
@@ -59,6 +70,11 @@ class LogicalSlots:
         return [
             str(r["slot_name"]) for r in await self._handle.sessions.fetch("all logical slots", query, timeout=timeout)
         ]
+
+    async def unused_on_standby(self, *, timeout: float = 2.0) -> tuple[str, ...]:
+        """Return a standby's own logical slots that have had no consumer since its start, or for half an hour."""
+        rows = await self._handle.sessions.fetch("unused logical slots", _UNUSED_ON_STANDBY, timeout=timeout)
+        return tuple(row["slot_name"] for row in rows)
 
     async def set_standby_slots(self, names: Sequence[str], *, timeout: float = 5.0) -> None:
         """Set `synchronized_standby_slots`, and wait until a new session shows it.
