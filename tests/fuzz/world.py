@@ -76,9 +76,9 @@ class Memory:
     def size(self, key: str) -> int | None:
         return len(self.content[key]) if key in self.content else None
 
-    def list(self, folder: str) -> Iterator[Entry]:
+    def list(self, folder: str, *, after: str = "") -> Iterator[Entry]:
         for key in sorted(self.content):
-            if not folder or key.startswith(f"{folder}/"):
+            if key > after and (not folder or key.startswith(f"{folder}/")):
                 yield Entry(key, len(self.content[key]), THEN)
 
     def delete(self, key: str) -> None:

@@ -20,7 +20,7 @@ from matriarch.common.errors import Corrupt, MatriarchError
 from matriarch.common.progress import ProgressTracker
 from matriarch.repository import catalog, expire, manifest_reader
 from matriarch.repository.crypto.keys import Kek
-from matriarch.repository.inventory import inspect_backups
+from matriarch.repository.inventory import read_inventory
 from matriarch.repository.manifest import Manifest
 from matriarch.repository.spec import Retention
 from matriarch.repository.stores.base import Store
@@ -58,9 +58,10 @@ def _read_survivors(
     store: Store, to_delete: Collection[str], keys: tuple[Kek, ...], tracker: ProgressTracker, stop: StopFlag
 ) -> _Survivors:
     """Read full backups until one is intact: first those that remain, and those of an empty database last."""
-    known = catalog.read_catalog(store)
+    inventory = read_inventory(store, keys)
+    known = inventory.catalog
     found = _Survivors()
-    good = [backup.manifest for backup in inspect_backups(store, known, keys) if backup.is_good]
+    good = [backup.manifest for backup in inventory.backups if backup.is_good]
     for manifest in sorted(good, key=lambda m: (m.body.physical is None and not m.body.tables, m.body.id in to_delete)):
         body = manifest.body
         is_deleted = manifest.body.id in to_delete

@@ -50,9 +50,12 @@ def map_ahead(function: Callable[[T], R], items: Iterable[T], workers: int) -> G
     """Like `map`, but threads compute a few results in advance. Close the generator to end them early."""
     pending: deque[Future[R]] = deque()
     with ThreadPoolExecutor(max_workers=workers, thread_name_prefix="ahead") as pool:
-        for item in items:
-            pending.append(pool.submit(function, item))
-            if len(pending) > 2 * workers:
+        try:
+            for item in items:
+                pending.append(pool.submit(function, item))
+                if len(pending) > 2 * workers:
+                    yield pending.popleft().result()
+            while pending:
                 yield pending.popleft().result()
-        while pending:
-            yield pending.popleft().result()
+        finally:
+            pool.shutdown(cancel_futures=True)  # After a failure, each queued item could wait for its own timeout.

@@ -8,16 +8,20 @@ from __future__ import annotations
 
 import contextlib
 import hashlib
-from collections.abc import Callable
+from collections import Counter
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from datetime import timedelta
+from functools import cached_property
+from itertools import takewhile
 from typing import Literal
 
-from matriarch.common.errors import Corrupt, MatriarchError, Refused, Unavailable
+from matriarch.common.errors import Refused, Unavailable
 from matriarch.common.reasons import Reason
 from matriarch.repository import names
 from matriarch.repository.manifest import FullManifest, Manifest
-from matriarch.repository.stores.base import ObjectExists, Store
+from matriarch.repository.manifest_index import NEIGHBORS, BrokenManifest, ManifestIndex, id_in_key, sequence_in_key
+from matriarch.repository.stores.base import ObjectExists, Store, delete_all
 
 DATA = ("logical", "physical")  # folders that hold data objects
 CHECKS = "checks"  # see `failed_checks.py`
@@ -27,19 +31,7 @@ STALE_AFTER = timedelta(minutes=15)  # a running backup renews its marker every 
 ORPHAN_AFTER = timedelta(hours=48)  # age at which leftovers without a marker are swept; a running backup has a marker
 
 
-@dataclass(frozen=True, slots=True)
-class BrokenManifest:
-    """An unreadable manifest. It is reported, and neither it nor its data is deleted."""
-
-    key: str
-    error: MatriarchError
-
-    @property
-    def id(self) -> str:
-        return _id(self.key)
-
-
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True)
 class Catalog:
     """The manifests of a store, newest first and without their details (see `load_full_manifest`).
 
@@ -49,6 +41,18 @@ class Catalog:
     manifests: tuple[Manifest, ...]
     broken: tuple[BrokenManifest, ...]
 
+    @classmethod
+    def of(cls, index: ManifestIndex, keys: Iterable[str]) -> Catalog:
+        manifests = sorted(index.read(keys), key=lambda m: (m.body.sequence, m.body.finished), reverse=True)
+        return cls(tuple(manifests), tuple(sorted(index.broken, key=lambda broken: broken.key)))
+
+    @cached_property
+    def _by_id(self) -> dict[str, Manifest]:
+        return {m.body.id: m for m in self.manifests}
+
+    def get(self, backup_id: str) -> Manifest | None:
+        return self._by_id.get(backup_id)
+
     @property
     def parents(self) -> dict[str, str | None]:
         return {m.body.id: m.body.parent for m in self.manifests}
@@ -57,33 +61,14 @@ class Catalog:
     def newest_sequence(self) -> int:
         """The highest sequence number in use, including those in the keys of broken manifests."""
         used = [m.body.sequence for m in self.manifests]
-        used += [int(number) for b in self.broken if (number := _sequence(b.key)).isdecimal()]
+        used += [sequence_in_key(b.key) for b in self.broken]
         return max(used, default=0)
-
-
-def _id(key: str) -> str:
-    return key.removesuffix(".json").rpartition("-")[2]
-
-
-def _sequence(key: str) -> str:
-    return key.rpartition("/")[2].partition("-")[0]
 
 
 def read_catalog(store: Store, wanted: Callable[[str], bool] = lambda _: True) -> Catalog:
     """Read the manifests whose IDs pass `wanted` and check them for damage. This needs no encryption key."""
-    manifests: list[Manifest] = []
-    broken: list[BrokenManifest] = []
-    for entry in store.list("manifests"):
-        if not wanted(_id(entry.key)):
-            continue
-        try:
-            raw = store.get(entry.key)
-            if raw is not None:  # None if it was deleted after the listing
-                manifests.append(FullManifest.parse(raw, where=entry.key).light)
-        except (Corrupt, Refused) as error:
-            broken.append(BrokenManifest(entry.key, error))
-    manifests.sort(key=lambda m: (m.body.sequence, m.body.finished), reverse=True)
-    return Catalog(tuple(manifests), tuple(broken))
+    index = ManifestIndex(store)
+    return Catalog.of(index, (key for key in index.keys if wanted(id_in_key(key))))
 
 
 def load_full_manifest(store: Store, manifest: Manifest) -> FullManifest:
@@ -101,12 +86,14 @@ def load_full_manifest(store: Store, manifest: Manifest) -> FullManifest:
 
 def newest(store: Store) -> tuple[int, str | None]:
     """Return the highest sequence number and the SHA-256 of its manifest or tombstone, to which the next one chains."""
-    keys = [e.key for e in (*store.list("manifests"), *store.list("tombstones"))]
-    last = max((k for k in keys if _sequence(k).isdecimal()), key=lambda k: (int(_sequence(k)), k), default=None)
+    keys = ManifestIndex(store).keys[:NEIGHBORS]
+    highest = max(map(sequence_in_key, keys), default=0)
+    keys += [entry.key for entry in store.list("tombstones", after=f"tombstones/{highest:010d}")]
+    last = max(filter(sequence_in_key, keys), key=lambda key: (sequence_in_key(key), key), default=None)
     if last is None:
         return 0, None
     raw = store.get(last)
-    return int(_sequence(last)), None if raw is None else hashlib.sha256(raw).hexdigest()
+    return sequence_in_key(last), None if raw is None else hashlib.sha256(raw).hexdigest()
 
 
 def find(store: Store, wanted: str, kind: Kind | None = None) -> FullManifest:
@@ -115,11 +102,12 @@ def find(store: Store, wanted: str, kind: Kind | None = None) -> FullManifest:
     A damaged backup is an error; there is no fallback to another one. Raises Refused (BackupNotFound, BackupAmbiguous,
     ManifestMissing) and Corrupt (ManifestCorrupt).
     """
-    catalog = read_catalog(store)
     exact = names.parse(wanted)
     wanted_id = exact.id if exact else wanted
+    index = ManifestIndex(store)
+    catalog = Catalog.of(index, _keys_to_search(index, wanted, kind))
     for broken in catalog.broken:
-        newest = _sequence(broken.key).isdecimal() and int(_sequence(broken.key)) == catalog.newest_sequence
+        newest = 0 < sequence_in_key(broken.key) == catalog.newest_sequence
         if broken.id == wanted_id or (wanted == "latest" and newest):
             raise broken.error
     if kind == "physical" and any(m.body.sqlite is not None for m in catalog.manifests):
@@ -151,6 +139,31 @@ def find(store: Store, wanted: str, kind: Kind | None = None) -> FullManifest:
     return load_full_manifest(store, manifest)
 
 
+def _keys_to_search(index: ManifestIndex, wanted: str, kind: Kind | None) -> set[str]:
+    """Return the keys of the manifests that `wanted` may name. Only a resource's name needs all of them."""
+    exact = names.parse(wanted)
+    named = {key for key in index.keys if id_in_key(key) == (exact.id if exact else wanted)}
+    if exact or named:
+        return {*named, *index.keys[:1]}  # An error names the newest.
+    keys = set(index.keys[:NEIGHBORS])
+    if wanted == "latest":
+        last_start = ""
+        for manifest in index.walk():
+            if manifest.body.finished < last_start:
+                break
+            keys.add(manifest.key)
+            if kind in (None, manifest.body.kind):
+                last_start = max(last_start, manifest.body.started)
+        return keys
+    if (day := names.day_of(wanted)) is not None:
+        nearby = index.walk(index.keys_from(lambda manifest: manifest.body.started[:10] <= day))
+        on_day = list(takewhile(lambda manifest: manifest.body.finished >= day, nearby))
+        with contextlib.suppress(Refused):
+            names.find(wanted, [names.BackupCandidate(m.name, m.body.resource) for m in on_day])
+            return keys | {manifest.key for manifest in on_day}
+    return set(index.keys)
+
+
 def _has_object(store: Store, backup_id: str) -> bool:
     return any(_backup_of(e.key) == backup_id for folder in DATA for e in store.list(folder))
 
@@ -172,6 +185,26 @@ def is_complete(store: Store, manifest: Manifest) -> bool:
     sizes = {e.key: e.size for e in store.list(_folder(manifest))}
     first = sizes.pop(body.object.path, None)
     return first == body.object.stored_size and (len(sizes), sum(sizes.values())) == body.beside
+
+
+def complete_backups(store: Store, known: Catalog) -> set[str]:
+    """Return the keys of the manifests that pass `is_complete`, from one listing of all data."""
+    first_sizes: dict[str, int | None] = {manifest.body.object.path: None for manifest in known.manifests}
+    counts = Counter[str]()
+    sizes = Counter[str]()
+    for entry in (entry for folder in DATA for entry in store.list(folder)):
+        if entry.key in first_sizes:
+            first_sizes[entry.key] = entry.size
+        else:
+            folder = "/".join(entry.key.split("/")[:2])
+            counts[folder] += 1
+            sizes[folder] += entry.size
+    return {
+        manifest.key
+        for manifest in known.manifests
+        if first_sizes[manifest.body.object.path] == manifest.body.object.stored_size
+        and manifest.body.beside in (None, (counts[_folder(manifest)], sizes[_folder(manifest)]))
+    }
 
 
 def _folder(manifest: Manifest) -> str:
@@ -212,8 +245,7 @@ def delete_backup(store: Store, manifest: Manifest, recheck: Callable[[], None] 
         return  # another manifest has the same ID; the data is deleted with the last one
     store.delete(manifest.body.object.path)
     if manifest.body.beside is not None:
-        for entry in list(store.list(_folder(manifest))):
-            store.delete(entry.key)
+        delete_all(store, [entry.key for entry in store.list(_folder(manifest))])
     if store.size(check_key(manifest)) is not None:  # a versioned bucket would keep a marker for every deletion
         store.delete(check_key(manifest))
 
@@ -230,6 +262,13 @@ def _is_referenced(named: set[str], key: str) -> bool:
     return key in named or key.rpartition("/")[0] in named
 
 
+def _may_have_leftovers(store: Store) -> bool:
+    """Return False if the listings alone show one object or folder for each manifest, and nothing else."""
+    stored = {"/".join(e.key.split("/")[:2]): _backup_of(e.key) for folder in DATA for e in store.list(folder)}
+    listed = Counter(map(id_in_key, ManifestIndex(store).keys))
+    return bool(Counter(filter(None, stored.values())) - listed) or any(store.unfinished())
+
+
 def sweep(store: Store, lacks: Callable[[Catalog], bool] | None = None) -> list[str]:
     """Delete the leftovers of failed backups and return their keys.
 
@@ -243,6 +282,8 @@ def sweep(store: Store, lacks: Callable[[Catalog], bool] | None = None) -> list[
     """
     now = store.now()
     markers = {e.key.removeprefix("running/").removesuffix(".json"): now - e.modified for e in store.list("running")}
+    if not markers and not _may_have_leftovers(store):
+        return []
     # A large backup has tens of thousands of objects, so keep only the unreferenced ones in memory.
     catalog = read_catalog(store)
     named = _referenced_keys(catalog)
@@ -254,7 +295,7 @@ def sweep(store: Store, lacks: Callable[[Catalog], bool] | None = None) -> list[
     if catalog.broken or (lacks is not None and lacks(catalog)):
         return []
     complete = {m.body.id for m in catalog.manifests}
-    tombstones = {_id(e.key) for e in store.list("tombstones")}
+    tombstones = {id_in_key(e.key) for e in store.list("tombstones")}
     gone: list[str] = []
 
     def dead(backup_id: str | None, age: timedelta) -> bool:

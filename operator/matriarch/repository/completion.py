@@ -18,7 +18,7 @@ from matriarch.repository.crypto.format import canonical
 from matriarch.repository.crypto.keys import Dek, Kek
 from matriarch.repository.manifest import FullManifest, OpenedManifest, write
 from matriarch.repository.manifest_body import Body, Details
-from matriarch.repository.stores.base import ObjectExists, Store
+from matriarch.repository.stores.base import ObjectExists, Store, delete_all
 
 RENEW = 60.0  # seconds between renewals of the marker
 
@@ -78,8 +78,7 @@ def discard(store: Store, backup_id: str, folder: str) -> None:
     # If the failure came after the manifest was written, the backup is complete and a retry will find it.
     if any(entry.key.endswith(f"-{backup_id}.json") for entry in store.list("manifests")):
         return
-    for entry in list(store.list(folder)):
-        store.delete(entry.key)
+    delete_all(store, [entry.key for entry in store.list(folder)])
 
 
 class Marker:

@@ -15,11 +15,12 @@ from matriarch.common.reasons import Reason
 from matriarch.decide.backup.chain import restorable_backups
 from matriarch.decide.backup.retention import BackupFact, RetentionPlan, RetentionPolicy, plan_expiry, plan_retention
 from matriarch.repository import catalog, integrity, lineage, names, ownership, sharing
-from matriarch.repository.catalog import BrokenManifest, Catalog
+from matriarch.repository.catalog import Catalog
 from matriarch.repository.crypto.format import canonical
 from matriarch.repository.crypto.keys import Kek
 from matriarch.repository.inventory import DefectKind, inspect_backups
 from matriarch.repository.manifest import Manifest
+from matriarch.repository.manifest_index import BrokenManifest
 from matriarch.repository.spec import ClusterIdentity, Retention
 from matriarch.repository.stores.base import Store
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from collections import Counter
 from collections.abc import Iterator
 from dataclasses import dataclass
 from datetime import datetime
@@ -10,6 +11,18 @@ from datetime import datetime
 from matriarch.repository.stores.base import Entry, Store
 
 _SEGMENT = re.compile(r"wal/[0-9A-F]{8}/([0-9A-F]{24})\.zst(\.enc)?")
+_BULK = re.compile(
+    r"""(?:^|/)(
+        wal/[0-9A-F]{8}/[0-9A-F]{24}\.
+      | (?:manifests|tombstones)/\d{10}-
+      | physical/[a-z0-9]+/(?!owner\.json)[^/]+$
+      | logical/backup-\d{4}-\d\d-\d\dT
+      | restore-points/\d{8}T
+      | keys/[0-9a-f]{32}/
+    )""",
+    re.VERBOSE,
+)
+_PAGE = 1000  # objects in one response of a bucket
 
 
 @dataclass(slots=True)
@@ -37,6 +50,19 @@ class FolderSummary:
         elif (segment := _SEGMENT.fullmatch(key)) and segment[1] > self.last_segment:
             self.last_segment = segment[1]
             self.last_segment_at = entry.modified
+
+
+def skim(store: Store) -> Iterator[Entry]:
+    """List the whole store, but only the first page of each cluster's WAL, manifests and other bulk objects."""
+    entries = store.list("")
+    seen = Counter[str]()
+    while (entry := next(entries, None)) is not None:
+        yield entry
+        if match := _BULK.search(entry.key):
+            folder = entry.key[: entry.key.index("/", match.start(1))]
+            seen[folder] += 1
+            if seen[folder] == _PAGE:
+                entries = store.list("", after=f"{folder}/~")
 
 
 def summarize(store: Store, folders: list[str]) -> dict[str, FolderSummary]:

@@ -4,19 +4,21 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import Callable, Iterable
+from itertools import pairwise
 
+from matriarch.common.workers import map_ahead
 from matriarch.decide.backup import integrity
 from matriarch.decide.backup.integrity import ExpectedContents, KnownBackup, Link, StoreContents
 from matriarch.repository import ownership
 from matriarch.repository.catalog import Catalog
 from matriarch.repository.spec import ExpectedStore, KnownManifest
-from matriarch.repository.stores.base import Store
+from matriarch.repository.stores.base import PARALLEL_REQUESTS, Store
 
 
 def find_losses(
     store: Store, known: Catalog, expected: ExpectedStore, segments: Iterable[str] | None = None
 ) -> tuple[str, ...]:
-    """Return one message per loss. `segments` lists the archived WAL files, or is None to skip that check."""
+    """Return one message per loss. `segments` has the expected WAL file if it is stored; None skips that check."""
     # An unreadable manifest is damaged, not lost, and says nothing about others. It already blocks deletion.
     damaged = {b.id for b in known.broken}
     head = expected.head
@@ -80,12 +82,13 @@ def _read_tombstones(store: Store, there: tuple[Link, ...], wanted: ExpectedCont
             named[entry.key] = (int(digits), backup_id)
     ids = {k.id for k in wanted.backups} | ({wanted.head.id} if wanted.head is not None else set())
     numbers = {link.sequence for link in there} | {number for number, _ in named.values()}
-    before = {max((n for n in numbers if n < link.sequence), default=0) for link in there}
-    found = []
-    for key, (number, backup_id) in named.items():
-        if backup_id in ids or number in before:
-            raw = store.get(key)
-            if raw is not None:
-                # Omit its predecessor: the chain is not checked beyond a tombstone.
-                found.append(Link(number, backup_id, hashlib.sha256(raw).hexdigest()))
-    return tuple(found)
+    preceding = {later: earlier for earlier, later in pairwise(sorted(numbers))}
+    before = {preceding.get(link.sequence, 0) for link in there}
+
+    def read(key: str) -> Link | None:
+        raw = store.get(key)
+        # Omit its predecessor: the chain is not checked beyond a tombstone.
+        return None if raw is None else Link(*named[key], hashlib.sha256(raw).hexdigest())
+
+    keys = (key for key, (number, backup_id) in named.items() if backup_id in ids or number in before)
+    return tuple(filter(None, map_ahead(read, keys, PARALLEL_REQUESTS)))

@@ -6,17 +6,22 @@ No data is read. Changed bytes are known only once a verification, a drill or a 
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
-from dataclasses import dataclass
+import logging
+from collections.abc import Iterable, Iterator, Mapping
+from dataclasses import dataclass, replace
 from enum import StrEnum
-from functools import cache
 
-from matriarch.decide.backup.chain import chain_of
+from matriarch.common.errors import Refused
+from matriarch.common.workers import map_ahead
+from matriarch.decide.backup.failed_checks import Depth, FailedCheck
 from matriarch.repository import catalog, failed_checks, manifest_reader
 from matriarch.repository.catalog import Catalog
 from matriarch.repository.crypto.keys import Kek
-from matriarch.repository.manifest import Manifest
-from matriarch.repository.stores.base import Store
+from matriarch.repository.manifest import FullManifest, Manifest
+from matriarch.repository.manifest_index import ManifestIndex
+from matriarch.repository.stores.base import PARALLEL_REQUESTS, Store
+
+log = logging.getLogger(__name__)
 
 
 class DefectKind(StrEnum):
@@ -32,6 +37,7 @@ class Defect:
     text: str
     """A clause about the backup, such as "its data is missing"."""
     is_inherited: bool = False
+    failure: FailedCheck | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -57,59 +63,143 @@ class StoredBackup:
         return any(defect.kind is kind for defect in self.defects)
 
     @property
+    def failure(self) -> FailedCheck | None:
+        """The deepest failed check in its chain."""
+        failures = (defect.failure for defect in self.defects if defect.failure is not None)
+        return max(failures, key=lambda failure: list(Depth).index(failure.depth), default=None)
+
+    @property
     def problem(self) -> str:
         """A sentence about the first defect, or "" for a good backup."""
         return f"{self.manifest.body.name} is not good: {self.defects[0].text}." if self.defects else ""
 
 
-def inspect_backups(
-    store: Store, known: Catalog, keys: Iterable[Kek], kind: catalog.Kind | None = None
-) -> Iterator[StoredBackup]:
-    """Yield the backups of the catalog, newest first. Each costs a few requests, which are made on demand.
+@dataclass(frozen=True, slots=True)
+class Inventory:
+    """The manifests of a store, and their backups in the same order."""
+
+    catalog: Catalog
+    backups: tuple[StoredBackup, ...]
+
+
+class Inspector:
+    """Inspects single backups, with a few requests for each link of their chains.
 
     An unavailable store raises Unavailable, because it is no evidence against a backup.
     """
+
+    def __init__(self, store: Store, manifests: Catalog | ManifestIndex, keys: Iterable[Kek] = ()) -> None:
+        self._store = store
+        self._manifests = manifests
+        self._keys = tuple(keys)
+        self._checked = {entry.key for entry in store.list(catalog.CHECKS)}
+        # These are by manifest key.
+        self._links: dict[str, StoredBackup] = {}
+        self._authentic: Mapping[str, bool | None] = {}
+        self._complete: set[str] = set()
+
+    def inspect(self, manifest: Manifest) -> StoredBackup:
+        own = self._inspect_link(manifest)
+        defects = list(own.defects)
+        opens = own.opens
+        passed = {own.id}
+        parent_id = manifest.body.parent
+        while parent_id is not None:
+            if parent_id in passed or (parent := self._manifests.get(parent_id)) is None:
+                gone = Defect(DefectKind.INCOMPLETE, f"it builds on {parent_id}, which is gone", is_inherited=True)
+                return StoredBackup(manifest, (gone, *own.defects), opens=False)
+            ancestor = self._inspect_link(parent)
+            defects += [
+                replace(defect, text=f"it builds on {parent_id}: {defect.text}", is_inherited=True)
+                for defect in ancestor.defects
+            ]
+            opens = opens and ancestor.opens
+            passed.add(parent_id)
+            parent_id = parent.body.parent
+        return StoredBackup(manifest, tuple(defects), opens)
+
+    def first_good(self, manifests: Iterable[Manifest]) -> Manifest | None:
+        return next((manifest for manifest in manifests if self.inspect(manifest).is_good), None)
+
+    def inspect_all(self, known: Catalog, authentic: Mapping[str, bool | None]) -> Iterator[StoredBackup]:
+        """Inspect a whole catalog with fewer requests. `authentic` has the known results of `is_authentic`."""
+        self._authentic = authentic
+        self._complete = catalog.complete_backups(self._store, known) if known.manifests else set()
+        for _ in map_ahead(self._inspect_link, known.manifests, PARALLEL_REQUESTS):
+            pass
+        return map(self.inspect, known.manifests)
+
+    def _inspect_link(self, manifest: Manifest) -> StoredBackup:
+        """Inspect a backup without its ancestors."""
+        if manifest.key not in self._links:
+            if manifest.key in self._authentic:
+                authentic = self._authentic[manifest.key]
+            else:
+                authentic = manifest_reader.is_authentic(self._store, manifest, self._keys)
+            defects = list(self._data_defects(manifest))
+            if authentic is False:
+                defects.append(Defect(DefectKind.NOT_AUTHENTIC, "its manifest is not authentic"))
+            self._links[manifest.key] = StoredBackup(manifest, tuple(defects), authentic is True)
+        return self._links[manifest.key]
+
+    def _data_defects(self, manifest: Manifest) -> Iterator[Defect]:
+        store = self._store
+        body = manifest.body
+        if manifest.key not in self._complete and not catalog.is_complete(store, manifest):
+            is_missing = store.size(body.object.path) is None
+            yield Defect(DefectKind.INCOMPLETE, "its data is missing" if is_missing else "its data has another size")
+        if body.suspect:
+            yield Defect(DefectKind.SUSPECT, "pages were bad when it was made")
+        link = body.physical.lineage if body.physical is not None else None
+        parent = self._manifests.get(body.parent) if body.parent is not None else None
+        if parent is not None and link is not None and link.parent_sha256 != parent.sha256:
+            yield Defect(DefectKind.INCOMPLETE, f"it builds on {body.parent}, which is not the one that it was made on")
+        if catalog.check_key(manifest) in self._checked and (failure := failed_checks.read_failure(store, manifest)):
+            yield Defect(DefectKind.FAILED_CHECK, f"it {failure}", failure=failure)
+
+
+def read_inventory(store: Store, keys: Iterable[Kek]) -> Inventory:
+    """Read and inspect every backup. Each manifest is downloaded once."""
     keys = tuple(keys)
-    parents = known.parents
-    by_id = {manifest.body.id: manifest for manifest in known.manifests}
-    checked = {entry.key for entry in store.list(catalog.CHECKS)} if by_id else set()
+    authentic: dict[str, bool | None] = {}
 
-    @cache
-    def inspect(backup_id: str) -> StoredBackup:
-        manifest = by_id[backup_id]
-        authentic = manifest_reader.is_authentic(store, manifest, keys)
-        defects = list(_data_defects(store, manifest, by_id.get(parents[backup_id] or "")))
-        if catalog.check_key(manifest) in checked and (failure := failed_checks.read_failure(store, manifest)):
-            defects.append(Defect(DefectKind.FAILED_CHECK, f"it {failure}"))
-        if authentic is False:
-            defects.append(Defect(DefectKind.NOT_AUTHENTIC, "its manifest is not authentic"))
-        return StoredBackup(manifest, tuple(defects), authentic is True)
+    def authenticate(manifest: FullManifest) -> None:
+        authentic[manifest.key] = manifest_reader.is_authentic(store, manifest, keys)
 
-    for manifest in known.manifests:
-        if kind not in (None, manifest.body.kind):
-            continue
-        own = inspect(manifest.body.id)
-        chain = chain_of(manifest.body.id, parents)
-        if isinstance(chain, str):
-            gone = Defect(DefectKind.INCOMPLETE, f"it builds on {chain}, which is gone", is_inherited=True)
-            yield StoredBackup(manifest, (gone, *own.defects), opens=False)
-            continue
-        ancestors = [inspect(backup_id) for backup_id in chain[1:]]
-        inherited = [
-            Defect(defect.kind, f"it builds on {ancestor.id}: {defect.text}", is_inherited=True)
-            for ancestor in ancestors
-            for defect in ancestor.defects
-        ]
-        yield StoredBackup(manifest, (*own.defects, *inherited), all(each.opens for each in (own, *ancestors)))
+    index = ManifestIndex(store, authenticate)
+    known = Catalog.of(index, index.keys)
+    return Inventory(known, tuple(Inspector(store, known, keys).inspect_all(known, authentic)))
 
 
-def _data_defects(store: Store, manifest: Manifest, parent: Manifest | None) -> Iterator[Defect]:
+def inspect_backups(store: Store, known: Catalog, keys: Iterable[Kek]) -> Iterator[StoredBackup]:
+    """Inspect every backup of a catalog that was already read, newest first."""
+    return Inspector(store, known, keys).inspect_all(known, {})
+
+
+def check_before_restore(store: Store, manifest: Manifest, *, is_latest: bool) -> None:
+    """Warn before a bad backup is restored. Raise Refused if it was chosen only as the newest and its data is bad.
+
+    Damaged objects may have been repaired since, and a restore verifies them anyway. No earlier backup is chosen
+    instead, because it lacks the later writes.
+    """
+    if not is_latest and not any(store.list(catalog.CHECKS)):
+        return
+    index = ManifestIndex(store)
+    inspector = Inspector(store, index)
+    backup = inspector.inspect(manifest)
+    if backup.is_good_except(DefectKind.SUSPECT):  # The caller refuses or accepts bad pages.
+        return
     body = manifest.body
-    if not catalog.is_complete(store, manifest):
-        is_missing = store.size(body.object.path) is None
-        yield Defect(DefectKind.INCOMPLETE, "its data is missing" if is_missing else "its data has another size")
-    if body.suspect:
-        yield Defect(DefectKind.SUSPECT, "pages were bad when it was made")
-    link = body.physical.lineage if body.physical is not None else None
-    if parent is not None and link is not None and link.parent_sha256 != parent.sha256:
-        yield Defect(DefectKind.INCOMPLETE, f"it builds on {parent.body.id}, which is not the one that it was made on")
+    failure = backup.failure
+    problem = backup.problem if failure is None else f"{body.name} {failure}."
+    if is_latest:
+        others = (m for m in index.walk() if m.body.kind == body.kind and m.body.sequence < body.sequence)
+        if (earlier := inspector.first_good(others)) is not None:
+            problem += f" The newest backup without a known fault is {earlier.body.name}, which lacks the later writes."
+    if failure is not None and failure.depth is not Depth.READ:
+        if is_latest:
+            message = f"{problem} Name the backup to restore, with --backup or source.store.backupId."
+            raise Refused(message, reason=failure.reason)
+        log.warning("warning: %s", problem)
+    elif is_latest:
+        log.warning("warning: %s Trying the failed backup again.", problem)

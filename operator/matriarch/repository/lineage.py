@@ -19,6 +19,7 @@ from matriarch.repository.catalog import Catalog
 from matriarch.repository.crypto.keys import Kek
 from matriarch.repository.manifest import FullManifest, Manifest, OpenedManifest
 from matriarch.repository.manifest_body import Body, Lineage
+from matriarch.repository.manifest_index import ManifestIndex
 from matriarch.repository.stores.base import Store
 
 
@@ -34,13 +35,12 @@ def links(
     if own is None or own.parent is None:
         return
     keys = tuple(keys)
-    known = known or catalog.read_catalog(store)
-    by_id = {m.body.id: m for m in known.manifests}
-    broken = {b.id: b for b in known.broken}
+    manifests = known or ManifestIndex(store)
     passed = {opened.body.id}
     while own is not None and own.parent is not None:
         name = opened.body.name
-        parent = by_id.get(own.parent)
+        parent = manifests.get(own.parent)
+        broken = {b.id: b for b in manifests.broken}
         if own.parent in broken:
             raise Corrupt(f"{name} depends on {own.parent}: {broken[own.parent].error}", reason=Reason.MANIFEST_CORRUPT)
         if parent is None or own.parent in passed:

@@ -14,12 +14,13 @@ from typing import Any
 
 from matriarch.common.errors import Corrupt, Refused
 from matriarch.common.reasons import Reason
+from matriarch.common.workers import map_ahead
 from matriarch.decide.backup.failed_checks import Depth
 from matriarch.repository import catalog, failed_checks
 from matriarch.repository.catalog import Catalog, load_full_manifest
 from matriarch.repository.crypto.keys import Dek, Kek, PassphraseKey, has_slot, uses_passphrase
 from matriarch.repository.manifest import FullManifest, Manifest, OpenedManifest
-from matriarch.repository.stores.base import Entry, Store
+from matriarch.repository.stores.base import PARALLEL_REQUESTS, Entry, Store
 
 _KEK_ID = re.compile("[0-9a-f]{16}")
 _RECENT = 4  # manifests to search for a salt
@@ -49,7 +50,7 @@ def is_authentic(store: Store, manifest: Manifest, keys: Iterable[Kek]) -> bool 
     """
     keys = tuple(keys)
     encryption = manifest.body.encryption
-    if encryption is None and keys:
+    if (encryption is not None) != bool(keys):
         return None
     named = {slot.get("kek") for slot in encryption.slots} if encryption is not None else set()
     if any(key.id in named and not key.opens for key in keys):
@@ -158,13 +159,15 @@ def count_missing_keys(store: Store, known: Catalog, keys: Iterable[Kek]) -> dic
     Only IDs are compared, so this also works with a public key.
     """
     keys = tuple(keys)
-    found = Counter[str]()
-    for manifest in known.manifests if keys else ():
-        if (encryption := manifest.body.encryption) is None:
-            continue
+
+    def missing_key(manifest: Manifest) -> str | None:
+        encryption = manifest.body.encryption
+        if encryption is None or has_slot(keys, encryption.slots) or has_added_slot(store, encryption.dek, keys):
+            return None
         own = [slot.get("kek", "") for slot in encryption.slots]
-        if not has_slot(keys, encryption.slots) and not has_added_slot(store, encryption.dek, keys):
-            found[own[0] if own and _KEK_ID.fullmatch(own[0]) else "unknown"] += 1
+        return own[0] if own and _KEK_ID.fullmatch(own[0]) else "unknown"
+
+    found = Counter(filter(None, map_ahead(missing_key, known.manifests if keys else (), PARALLEL_REQUESTS)))
     return dict(found.most_common(5))
 
 

@@ -79,6 +79,11 @@ def is_short(text: str) -> bool:
     return _SHORT.fullmatch(text) is not None
 
 
+def day_of(text: str) -> str | None:
+    """Return the date in a short form, or None for any other text."""
+    return short["day"] if (short := _SHORT.fullmatch(text)) else None
+
+
 @dataclass(frozen=True, slots=True)
 class BackupCandidate:
     """A backup that `find` can select."""

@@ -22,7 +22,8 @@ from matriarch.jobs.result import ExpiringBackup, Result
 from matriarch.jobs.runner import Job, failure, reason_of
 from matriarch.jobs.spec import BackupTask, RestoreTask, VerifyTask
 from matriarch.postgres.member_address import read_member_address
-from matriarch.repository import catalog, expire, failed_checks, integrity, names
+from matriarch.repository import catalog, expire, integrity, names
+from matriarch.repository.inventory import check_before_restore
 from matriarch.repository.manifest import OpenedManifest
 from matriarch.repository.manifest_reader import find_trusted
 from matriarch.repository.names import timestamp
@@ -154,7 +155,7 @@ def verify_backup(job: Job, task: VerifyTask) -> Result:
     """Read a whole backup and check it against its manifest."""
     store, folder = job.find_cluster()
     opened = find_trusted(store, task.backup, job.keys, task.allow_unencrypted, task.method)
-    failed_checks.check_before_restore(store, opened.manifest, is_latest=task.backup == "latest")
+    check_before_restore(store, opened.manifest, is_latest=task.backup == "latest")
     what = opened.body.name
     if opened.body.physical is None:
         check_object(store, opened, job.tracker, job.stop)

@@ -24,6 +24,7 @@ from matriarch.jobs.result import RestoreResult
 from matriarch.jobs.spec import RestoreTask
 from matriarch.repository import failed_checks, manifest_reader
 from matriarch.repository.crypto.keys import Kek
+from matriarch.repository.inventory import check_before_restore
 from matriarch.repository.manifest import OpenedManifest, object_context
 from matriarch.repository.pipeline import unpack
 from matriarch.repository.stores.base import Store
@@ -49,7 +50,7 @@ def restore(request: RestoreRequest) -> RestoreResult:
     path = request.path.resolve()
     request.tracker.step("Checking")
     opened = find_backup(request.store, task.backup, request.keys, task.allow_unencrypted, task.manifest_sha256)
-    failed_checks.check_before_restore(request.store, opened.manifest, is_latest=task.backup == "latest")
+    check_before_restore(request.store, opened.manifest, is_latest=task.backup == "latest")
     check_target(path, task)
     with staging_file(path) as (staged, file):
         _fill(request.store, opened, staged, file, request.tracker, request.stop)

@@ -27,8 +27,8 @@ from matriarch.decide.restore.table_names import TableName, copy_comment, prefix
 from matriarch.jobs.live_spec import RestoredTable, TablesResult
 from matriarch.jobs.spec import TablesTask
 from matriarch.postgres.sql import quote
-from matriarch.repository import failed_checks
 from matriarch.repository.crypto.keys import Kek
+from matriarch.repository.inventory import check_before_restore
 from matriarch.repository.stores.base import Store
 from matriarch.sql.sqlite.database import open_database, translate_errors
 from matriarch.sql.sqlite.rows import RowSum, exact_values
@@ -63,7 +63,7 @@ def restore_tables(
     """Copy tables of a backup into the database at `path`. Raises MatriarchError, leaving no copy."""
     tracker.step("Checking")
     opened = find_backup(store, task.backup, keys, task.allow_unencrypted, task.manifest_sha256)
-    failed_checks.check_before_restore(store, opened.manifest, is_latest=task.backup == "latest")
+    check_before_restore(store, opened.manifest, is_latest=task.backup == "latest")
     with temporary_file(task) as restored:
         unpack_checked(store, opened, restored, tracker, stop)
         return TablesResult(origin=opened.body.file, tables=copy_tables(restored, path, task, tracker, stop))

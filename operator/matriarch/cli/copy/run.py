@@ -31,8 +31,8 @@ from matriarch.copies.postgresql_destination import DatabaseIdentity, read_ident
 from matriarch.copies.request import CopyRequest, NeedsConfirmation
 from matriarch.copies.script import ScrubScript
 from matriarch.jobs.spec import BackupTask
-from matriarch.repository import failed_checks
 from matriarch.repository.crypto.keys import Kek
+from matriarch.repository.inventory import check_before_restore
 from matriarch.repository.manifest import OpenedManifest
 from matriarch.repository.manifest_body import Database
 from matriarch.repository.manifest_reader import find_trusted, require_engine
@@ -155,7 +155,7 @@ class _CopyCommand:
         store = access.open_cluster()
         backup = find_trusted(store, self._backup_id, access.keys, not access.encrypts)
         require_engine(backup, sqlite=isinstance(self.destination, Path))
-        failed_checks.check_before_restore(store, backup.manifest, is_latest=self._backup_id == "latest")
+        check_before_restore(store, backup.manifest, is_latest=self._backup_id == "latest")
         return store, backup
 
     async def _from_file(self, to: Path) -> CopyResult:

@@ -16,15 +16,14 @@ from matriarch.cli.options import StoreOptions, parse_rate
 from matriarch.cli.settings import stores
 from matriarch.cli.settings.project import PRIVATE_FOLDER, Project, make_private_folder
 from matriarch.cli.settings.variables import BOOLEANS
+from matriarch.cli.standalone.store_choice import choose_store
 from matriarch.cli.standalone.transfer import Transfer
 from matriarch.cli.terminal import note, warn
 from matriarch.common.cancellation import StopFlag, in_thread
 from matriarch.common.errors import MatriarchError, Refused
 from matriarch.common.jsonclass import encode
 from matriarch.common.progress import ProgressTracker
-from matriarch.common.reasons import Reason
 from matriarch.common.throttle import Throttle
-from matriarch.repository import catalog
 from matriarch.repository.crypto.keys import Kek
 from matriarch.repository.manifest import Manifest
 from matriarch.repository.ownership import only_cluster
@@ -73,21 +72,14 @@ class StoreAccess:
         self.tracker = ProgressTracker(throttle=Throttle(self.rate, self.stop.sleep) if self.rate else None)
 
     @classmethod
-    def for_reading(cls, options: StoreOptions, backup_id: str, max_rate: str | None = None) -> StoreAccess:
-        """Use the configured store that has this backup. `latest` is the newest of all stores that respond."""
+    def for_reading(
+        cls, options: StoreOptions, backup_id: str, max_rate: str | None = None, *, prefer_good: bool = True
+    ) -> StoreAccess:
+        """Use the configured store that has this backup. See `choose_store`."""
         access = cls(options, max_rate)
-        found = []
-        for spec in access.specs if len(access.specs) > 1 else ():
-            try:
-                store = open_store(spec, outage=STORE_OUTAGE)
-                store.check()
-                found.append((catalog.find(store, backup_id).body.finished, store.address, spec))
-            except MatriarchError as error:
-                if getattr(error, "reason", "") != Reason.BACKUP_NOT_FOUND:
-                    warn(f"A store is skipped: {error}")
-        if found:
-            _, address, access.spec = max(found, key=lambda each: each[0])
-            note(f"reading from {address}")
+        if len(access.specs) > 1:
+            opened = {spec: open_store(spec, outage=STORE_OUTAGE) for spec in access.specs}
+            access.spec = choose_store(opened, backup_id, prefer_good=prefer_good) or access.spec
         return access
 
     def in_each_store(self, work: Callable[[StoreAccess], None]) -> None:

@@ -12,7 +12,7 @@ Failures raise Refused, Unavailable or Corrupt with a `Reason`. Keys are relativ
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import AbstractContextManager
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
@@ -20,9 +20,11 @@ from typing import Protocol
 
 from matriarch.common.errors import Refused
 from matriarch.common.reasons import Reason
+from matriarch.common.workers import map_ahead
 
 PART_OF_MANY = 5 << 20  # bytes; S3's minimum part size, used when several objects are written at once
 MAX_GET_BYTES = 64 << 20  # bytes; the limit for `get`, larger than any manifest
+PARALLEL_REQUESTS = 16  # for many small objects; every store has at least as many connections
 CLOCK_WARNED, CLOCK_REFUSED = timedelta(minutes=5), timedelta(minutes=15)  # S3 rejects a larger skew
 
 
@@ -33,10 +35,10 @@ _STRAY_NAMES = frozenset(
 
 def is_stray(key: str) -> bool:
     """Return whether a listing should omit the key: a folder marker, or a file that a desktop or a NAS left."""
-    parts = key.lower().split("/")
-    return not parts[-1] or any(
-        part in _STRAY_NAMES or part.startswith("._") or part.endswith(":zone.identifier") for part in parts
-    )
+    path = f"/{key.lower()}/"
+    if path.endswith("//") or "/._" in path or ":zone.identifier/" in path:
+        return True
+    return not _STRAY_NAMES.isdisjoint(path.split("/"))
 
 
 class ObjectExists(Exception):  # noqa: N818 - named for the outcome
@@ -101,7 +103,7 @@ class Store(Protocol):
         """Return the object's size in bytes, or None if it does not exist."""
 
     def list(self, folder: str, *, after: str = "") -> Iterator[Entry]:
-        """List the objects under `folder/` in order, folder by folder. An empty `folder` lists the whole store.
+        """List the objects under `folder/` in the order of their keys. An empty `folder` lists the whole store.
 
         `after` limits the result to later keys and need not exist. A bucket does not scan the earlier ones.
         """
@@ -131,6 +133,12 @@ def clock_warnings(store: Store) -> list[str]:
     if apart > CLOCK_REFUSED:
         raise Refused(f"{message}; synchronize the clock.", reason=Reason.CLOCK_SKEWED)
     return [f"{message}; synchronize it. Backups fail beyond {CLOCK_REFUSED // timedelta(minutes=1)} minutes."]
+
+
+def delete_all(store: Store, keys: Iterable[str]) -> None:
+    """Delete objects in parallel, roughly in the given order."""
+    for _ in map_ahead(store.delete, keys, PARALLEL_REQUESTS):
+        pass
 
 
 def read_head(store: Store, key: str, size: int) -> bytes:

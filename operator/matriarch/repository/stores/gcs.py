@@ -51,7 +51,7 @@ _PAGE = 1000  # entries per page of a listing
 class Gcs(RemoteStore[GcsStore, Any]):
     """Implements `base.Store`."""
 
-    CONNECTIONS = 10  # several objects at once
+    CONNECTIONS = 16  # several objects at once
     SETTLED = (ObjectExists, Corrupt, UploadSessionExpired, Refused)
 
     @property

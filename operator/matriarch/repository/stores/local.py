@@ -126,11 +126,11 @@ class LocalDirectory:
                 return None
 
     def list(self, folder: str, *, after: str = "") -> Iterator[Entry]:
-        for path in self._files(folder):
-            if not path.name.endswith(_PART) and self._key(path) > after and not is_stray(self._key(path)):
+        for key, path in self._files(folder, after):
+            if not key.endswith(_PART) and not is_stray(key):
                 with contextlib.suppress(FileNotFoundError):  # deleted after the listing
                     stat = path.stat()
-                    yield Entry(self._key(path), stat.st_size, datetime.fromtimestamp(stat.st_mtime, UTC))
+                    yield Entry(key, stat.st_size, datetime.fromtimestamp(stat.st_mtime, UTC))
 
     def delete(self, key: str) -> None:
         path = self._path(key)
@@ -139,7 +139,7 @@ class LocalDirectory:
             _sync_folder(path.parent)
 
     def unfinished(self) -> Iterator[UnfinishedUpload]:
-        for path in self._files(""):
+        for _, path in self._files(""):
             if path.name.endswith(_PART):
                 with contextlib.suppress(FileNotFoundError):
                     begun = datetime.fromtimestamp(path.stat().st_mtime, UTC)
@@ -152,13 +152,23 @@ class LocalDirectory:
     def now(self) -> datetime:
         return datetime.now(UTC)
 
-    def _files(self, folder: str) -> Iterator[Path]:
-        top = self._base / folder if folder else self._base
-        with _explained(top):
-            for where, folders, files in os.walk(top, onerror=_raise_unless_missing):
-                folders.sort()
-                for name in sorted(files):
-                    yield Path(where) / name
+    def _files(self, folder: str, after: str = "") -> Iterator[tuple[str, Path]]:
+        """Yield the files whose keys follow `after`, in a bucket's order. Earlier directories are not opened."""
+        top = self._base / folder
+        prefix = f"{folder}/" if folder else ""
+        names = []
+        with _explained(top), contextlib.suppress(FileNotFoundError), os.scandir(top) as entries:
+            for entry in entries:
+                if entry.is_dir(follow_symlinks=False):
+                    if self._decoded(f"{prefix}{entry.name}/\U0010ffff") > after:
+                        names.append(f"{entry.name}/")
+                elif self._decoded(prefix + entry.name) > after and not entry.is_dir():
+                    names.append(entry.name)
+        for name in sorted(names):
+            if name.endswith("/"):
+                yield from self._files(prefix + name.removesuffix("/"), after)
+            else:
+                yield self._decoded(prefix + name), top / name
 
     def _path(self, key: str) -> Path:
         parts = key.split("/")
@@ -169,8 +179,10 @@ class LocalDirectory:
         return self._base.joinpath(*parts)
 
     def _key(self, path: Path) -> str:
-        key = path.relative_to(self._base).as_posix()
-        return key if self._holds_colons() else key.replace("%3A", ":")
+        return self._decoded(path.relative_to(self._base).as_posix())
+
+    def _decoded(self, key: str) -> str:
+        return key if "%3A" not in key or self._holds_colons() else key.replace("%3A", ":")
 
     def _holds_colons(self) -> bool:
         """Return whether file names may contain `:`, which FAT and SMB reject. A probe file tests this once."""
@@ -255,11 +267,6 @@ def _sync_folder(folder: Path) -> None:
             raise
     finally:
         os.close(fd)
-
-
-def _raise_unless_missing(error: OSError) -> None:
-    if not isinstance(error, FileNotFoundError):
-        raise error
 
 
 @contextmanager

@@ -24,6 +24,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 from matriarch.common.errors import Corrupt, MatriarchError, Refused
 from matriarch.common.reasons import Reason
 from matriarch.repository.spec import S3Store
+from matriarch.repository.stores import s3_listing
 from matriarch.repository.stores.base import MAX_GET_BYTES, Entry, ObjectExists, UnfinishedUpload, is_stray
 from matriarch.repository.stores.credentials import read_secret
 from matriarch.repository.stores.errors import object_missing, object_replaced, object_too_large
@@ -289,6 +290,7 @@ def _client(spec: S3Store, connections: int) -> S3Client:
         tcp_keepalive=True,
     )
     chain = botocore.session.get_session()
+    chain.register(s3_listing.EVENT, s3_listing.parse_contents)
     # Without keys, botocore looks up a role. A timeout counts as having none and fails the Job permanently.
     chain.set_config_variable("metadata_service_num_attempts", 3)
     try:

@@ -29,7 +29,6 @@ from matriarch.decide.backup.chain import (
     ParentCandidate,
     SourceServer,
     WalRange,
-    chain_of,
     choose_parent,
     covering_summaries,
     find_divergence,
@@ -37,12 +36,12 @@ from matriarch.decide.backup.chain import (
 )
 from matriarch.postgres.lsn import format_lsn, parse_lsn
 from matriarch.postgres.timeline import Switch, history_file, parse_history
-from matriarch.repository import catalog, lineage, manifest_reader
-from matriarch.repository.catalog import Catalog
+from matriarch.repository import lineage, manifest_reader
 from matriarch.repository.crypto.keys import Kek
-from matriarch.repository.inventory import StoredBackup, inspect_backups
+from matriarch.repository.inventory import Inspector, StoredBackup
 from matriarch.repository.manifest import Manifest
 from matriarch.repository.manifest_body import Lineage
+from matriarch.repository.manifest_index import ManifestIndex
 from matriarch.repository.stores.base import Store
 from matriarch.sql.server import Session
 
@@ -96,7 +95,7 @@ async def find_base(
         encrypted=key is not None,
         checksums=begun.checksums,
     )
-    known = await asyncio.to_thread(catalog.read_catalog, store)
+    known = await asyncio.to_thread(ManifestIndex, store)
     found = await in_thread(lambda: candidates(store, known, [key] if key else []))
     parent = choose_parent(found, source, max_increments)
     if isinstance(parent, FullBackup):
@@ -104,7 +103,8 @@ async def find_base(
     files = await _summaries(session, pgdata, required_wal_ranges(parent, source), stop)
     if isinstance(files, FullBackup):
         return files
-    manifest = next(m for m in known.manifests if m.body.id == parent.id)
+    manifest = known.get(parent.id)
+    assert manifest is not None  # It was read as a candidate.
     own = await asyncio.to_thread(wal_summaries.newest_digests, pgdata, parent.timeline, parent.start)
     if (other := find_divergence(_covered(manifest.summaries), _covered(own))) is not None:
         return FullBackup(
@@ -136,14 +136,15 @@ def _base(store: Store, manifest: Manifest, key: Kek | None, changes: Changes) -
     return ParentBackup(manifest, of_it, known_files(contents), changes)
 
 
-def candidates(store: Store, known: Catalog, keys: Iterable[Kek]) -> list[ParentCandidate]:
+def candidates(store: Store, known: ManifestIndex, keys: Iterable[Kek]) -> list[ParentCandidate]:
     """Return the newest physical backups, newest first. Each one's whole chain is checked, but no data is read."""
     keys = tuple(keys)
-    newest = islice(inspect_backups(store, known, keys, "physical"), _MAX_CANDIDATES)
+    physical = (manifest for manifest in known.walk() if manifest.body.physical is not None)
+    newest = map(Inspector(store, known, keys).inspect, islice(physical, _MAX_CANDIDATES))
     return [_candidate(backup.manifest, _why_no_parent(store, known, backup, keys)) for backup in newest]
 
 
-def _why_no_parent(store: Store, known: Catalog, backup: StoredBackup, keys: tuple[Kek, ...]) -> str | None:
+def _why_no_parent(store: Store, known: ManifestIndex, backup: StoredBackup, keys: tuple[Kek, ...]) -> str | None:
     if backup.defects:
         return backup.defects[0].text
     try:  # `backup.opens` is also true for a public key, which cannot read the parent's file map
@@ -152,9 +153,11 @@ def _why_no_parent(store: Store, known: Catalog, backup: StoredBackup, keys: tup
         return "no key here opens it"
     if not backup.opens and backup.manifest.body.encryption is not None:
         return "no key here opens the backups that it builds on"
-    chain = chain_of(backup.id, known.parents)
-    if any(lineage.is_being_deleted(store, m) for m in known.manifests if m.body.id in chain):
-        return "it is being deleted"
+    link: Manifest | None = backup.manifest
+    while link is not None:  # A chain without defects has no cycle.
+        if lineage.is_being_deleted(store, link):
+            return "it is being deleted"
+        link = known.get(link.body.parent) if link.body.parent else None
     return None
 
 

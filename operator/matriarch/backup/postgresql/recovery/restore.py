@@ -35,6 +35,7 @@ from matriarch.decide.backup.failed_checks import Depth
 from matriarch.decide.restore.pitr import LATEST, Target
 from matriarch.repository import failed_checks
 from matriarch.repository.crypto.keys import Kek
+from matriarch.repository.inventory import check_before_restore
 from matriarch.repository.manifest import OpenedManifest
 from matriarch.repository.manifest_reader import find_trusted
 from matriarch.repository.stores.base import Store
@@ -89,7 +90,7 @@ def restore(request: PhysicalRestoreRequest) -> OpenedManifest:
             "another backup, or use --accept-suspect.",
             reason=Reason.SUSPECT,
         )
-    failed_checks.check_before_restore(request.store, opened.manifest, is_latest=request.backup == "latest")
+    check_before_restore(request.store, opened.manifest, is_latest=request.backup == "latest")
     contents, sources = merge_chain(request.store, opened, request.keys)
     try:
         made = _make_directory(request.directory)

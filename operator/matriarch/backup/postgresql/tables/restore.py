@@ -30,7 +30,7 @@ from matriarch.common.reasons import Reason
 from matriarch.jobs.live_spec import TablesResult
 from matriarch.jobs.spec import RestoreTask, TablesTask, WalPoint
 from matriarch.postgres.session_settings import set_sql
-from matriarch.repository import failed_checks
+from matriarch.repository.inventory import check_before_restore
 from matriarch.repository.manifest import OpenedManifest
 from matriarch.repository.manifest_reader import find_trusted, require_engine
 from matriarch.repository.stores.base import Store
@@ -67,9 +67,7 @@ async def _restore_tables(live: Server, database: str, source: RecoverySource, t
     )
     require_engine(opened, sqlite=False)
     if not replays:
-        await asyncio.to_thread(
-            failed_checks.check_before_restore, store, opened.manifest, is_latest=task.backup == "latest"
-        )
+        await asyncio.to_thread(check_before_restore, store, opened.manifest, is_latest=task.backup == "latest")
         task = replace(task, backup=opened.body.name)
     async with _live_session(live, database) as session:  # refuse early: the restore may take hours
         await check_schema(session, task.into_schema)

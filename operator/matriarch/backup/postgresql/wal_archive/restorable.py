@@ -35,7 +35,7 @@ from matriarch.postgres.lsn import SEGMENT_SIZE, parse_lsn, segment_name
 from matriarch.postgres.timeline import history_file
 from matriarch.repository import catalog, failed_checks, names
 from matriarch.repository.crypto.keys import Kek
-from matriarch.repository.inventory import DefectKind, StoredBackup, inspect_backups
+from matriarch.repository.inventory import DefectKind, StoredBackup, check_before_restore, inspect_backups
 from matriarch.repository.manifest import Manifest
 from matriarch.repository.manifest_body import Body
 from matriarch.repository.stores.base import Store
@@ -131,7 +131,9 @@ def choose_backup(
     A backup that failed a check is replaced by an earlier one only if WAL supplies all the writes in between.
     """
     known = catalog.read_catalog(store)
-    opened = [backup for backup in inspect_backups(store, known, keys, "physical") if backup.opens]
+    opened = [
+        backup for backup in inspect_backups(store, known, keys) if backup.opens and backup.manifest.body.physical
+    ]
     good = {b.id for b in opened if b.is_good_except(DefectKind.FAILED_CHECK)}
     found = {m.body.id: m for m in known.manifests if m.body.physical is not None}
     bases = {of: replace(base_of(m.body), next_xid=m.next_xid) for of, m in found.items()}
@@ -147,7 +149,7 @@ def choose_backup(
             if earlier is not None and can_replace(earlier.made, choice.made, target, archive):
                 other = found[earlier.made.id]
                 return other, f"{manifest.body.name} {failure}, so the restore starts from {other.body.name}."
-            failed_checks.check_before_restore(store, manifest, is_latest=True)
+            check_before_restore(store, manifest, is_latest=True)
         return manifest, choice.says(manifest.body.name, target)
     if not found:
         raise Refused("The store has no complete physical backup.", reason=Reason.BACKUP_NOT_FOUND)

@@ -18,7 +18,7 @@ from matriarch.cli.terminal import note, show
 from matriarch.common.plural import counted
 from matriarch.common.progress import size
 from matriarch.decide.backup.failed_checks import FailedCheck
-from matriarch.repository.catalog import BrokenManifest
+from matriarch.repository.manifest_index import BrokenManifest
 from matriarch.repository.ownership import OWNER
 
 

@@ -1,0 +1,63 @@
+"""Choose which of several configured stores a command reads a backup from."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass
+
+from matriarch.cli.terminal import note, warn
+from matriarch.common.errors import MatriarchError
+from matriarch.common.reasons import Reason
+from matriarch.repository import catalog
+from matriarch.repository.inventory import Inspector, StoredBackup
+from matriarch.repository.manifest import Manifest
+from matriarch.repository.manifest_index import ManifestIndex
+from matriarch.repository.spec import StoreSpec
+from matriarch.repository.stores.base import Store
+
+
+@dataclass(frozen=True, slots=True)
+class _Match:
+    """The requested backup in one store. `good` is that backup if it is good, or for `latest` the newest good one."""
+
+    spec: StoreSpec
+    address: str
+    backup: StoredBackup
+    good: Manifest | None
+
+
+def choose_store(stores: Mapping[StoreSpec, Store], backup_id: str, *, prefer_good: bool) -> StoreSpec | None:
+    """Return the store with the newest backup that `backup_id` names, or None if no responding store has one.
+
+    With `prefer_good`, it is the store with the newest good one. Commands that check or delete a backup turn that off.
+    """
+    matches = []
+    for spec, store in stores.items():
+        try:
+            matches.append(_find(spec, store, backup_id))
+        except MatriarchError as error:
+            if getattr(error, "reason", "") != Reason.BACKUP_NOT_FOUND:
+                warn(f"A store is skipped: {error}")
+    if not matches:
+        return None
+    matches.sort(key=lambda match: match.backup.manifest.body.finished, reverse=True)
+    chosen = matches[0]
+    if prefer_good:
+        chosen = max(matches, key=lambda match: match.good.body.finished if match.good else "")
+    for skipped in matches[: matches.index(chosen)]:
+        warn(f"{skipped.address} is skipped, although it may have later writes. {skipped.backup.problem}")
+    note(f"reading from {chosen.address}")
+    return chosen.spec
+
+
+def _find(spec: StoreSpec, store: Store, backup_id: str) -> _Match:
+    store.check()
+    manifest = catalog.find(store, backup_id)
+    index = ManifestIndex(store)
+    inspector = Inspector(store, index)
+    backup = inspector.inspect(manifest)
+    good: Manifest | None = manifest
+    if not backup.is_good:
+        same_kind = (other for other in index.walk() if other.body.kind == manifest.body.kind)
+        good = inspector.first_good(same_kind) if backup_id == "latest" else None
+    return _Match(spec, store.address, backup, good)
