@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Callable, Collection
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 
@@ -14,10 +14,11 @@ from matriarch.migrations.history import HISTORY_TABLES
 from matriarch.migrations.lint import Finding
 from matriarch.migrations.other_tools.interim_columns import find_histories, watch_interim_columns
 from matriarch.migrations.other_tools.local_command import Echo, LocalCommand
-from matriarch.migrations.plan import check_plan, read_plan, refuse_findings
+from matriarch.migrations.plan import Plan, check_plan, read_plan, refuse_findings
 from matriarch.migrations.public_errors import public_error
 from matriarch.migrations.reasons import MigrationReason
 from matriarch.migrations.rehearsal import Rehearsal, check_rehearsal, rehearse
+from matriarch.migrations.resolve import adopt
 from matriarch.migrations.restored_copy import Copy
 from matriarch.migrations.source import MigrationSource
 
@@ -48,6 +49,7 @@ class CheckReport:
 
     checked_on: str = ""
     backup: str | None = None
+    adopted_from: str | None = None  # another tool's history, which decided what is pending
     pending: tuple[str, ...] = ()
     findings: tuple[Finding, ...] = ()
     rehearsal: Rehearsal | None = None
@@ -63,6 +65,8 @@ async def check_source(copy: Copy, source: MigrationSource, options: CheckOption
             if options.new:
                 await _deploy_earlier(database, source, options, report)
         plan = await read_plan(database, source)
+        if plan.needs_adoption:
+            plan = await _adopt_in_copy(database, source, options, report)
         report.pending = plan.pending
         report.findings = plan.findings
         report.warnings += plan.warnings
@@ -95,7 +99,9 @@ async def check_source(copy: Copy, source: MigrationSource, options: CheckOption
         refuse_findings(plan.findings, options.allow_destructive)
 
 
-async def check_command(copy: Copy, command: LocalCommand, options: CheckOptions, report: CheckReport) -> None:
+async def check_command(
+    copy: Copy, command: LocalCommand, options: CheckOptions, report: CheckReport, on_copy_missed: Callable[[], None]
+) -> None:
     """Like `check_source`, for the project's own tool."""
     async with open_database(copy.url) as database:
         if not await database.read_tables():
@@ -108,12 +114,36 @@ async def check_command(copy: Copy, command: LocalCommand, options: CheckOptions
             observer = watch_interim_columns(copy, histories, interim)
         else:
             report.not_checked.append(_NEWER_THAN_BACKUP)
-    rehearsal = await command.rehearse(copy, options.scratch, options.echo, observer)
+    rehearsal = await command.rehearse(copy, options.scratch, options.echo, observer, on_copy_missed)
     report.not_checked += [
         f"The command drops or renames {each.describe()}, which is absent in the backup. It may have data by now."
         for each in interim
     ]
     _judge(_without_values(rehearsal), options, report)
+
+
+async def _adopt_in_copy(copy: Database, source: MigrationSource, options: CheckOptions, report: CheckReport) -> Plan:
+    """Take over the history of the team's own migrator, and return the plan that follows from it."""
+    try:
+        adoption = await adopt(copy, source, allow_missing=options.allow_missing)
+    except Refused as error:
+        if error.reason != MigrationReason.NOT_RESOLVABLE:
+            raise
+        raise Refused(
+            "It is unclear which history table belongs to these files. Add --url with ?schema=NAME, or let the tool "
+            "choose, with --tool command -- COMMAND.",
+            reason=MigrationReason.NOT_BASELINED,
+        ) from None
+    report.adopted_from = f"the {adoption.tool} history in {adoption.table}"
+    if adoption.failed:
+        raise Refused(
+            f"Migration {adoption.failed[0]} is failed, interrupted or skipped in {report.adopted_from}. "
+            f"`matriarch migrate adopt --dry-run` shows which. Correct that with {adoption.tool}, and check again.",
+            reason=MigrationReason.UNRESOLVED,
+        )
+    plan = await read_plan(copy, source)
+    report.warnings += [warning for warning in adoption.warnings if warning not in plan.warnings]
+    return plan
 
 
 async def _other_schemas(database: Database, history: str) -> list[str]:

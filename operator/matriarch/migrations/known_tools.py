@@ -18,7 +18,7 @@ class KnownTool:
     deploy_only: tuple[str, ...]  # options that `status` lacks, and that do not choose the database
     history_tables: tuple[str, ...]
     history_column: str  # one that `status` selects
-    sqlite_prefix: str  # what precedes an absolute path in its URLs
+    sqlite_prefix: str | None  # what precedes an absolute path in its URLs; None if the application decides
     advice: str  # how to make it use DATABASE_URL
     records_each: bool = True  # whether it writes its history after each migration, and ignores unknown tables
 
@@ -45,6 +45,17 @@ KNOWN_TOOLS = (
         history_column="applied",
         sqlite_prefix="sqlite:///",
         advice='In the settings, use DATABASES = {"default": dj_database_url.config()}',
+    ),
+    KnownTool(
+        name="Knex",
+        programs=("knex",),
+        deploy=("migrate:latest",),
+        status=("migrate:currentVersion",),
+        deploy_only=("--verbose",),
+        history_tables=("knex_migrations",),
+        history_column="name",
+        sqlite_prefix=None,
+        advice="In the knexfile, take the whole connection from process.env, and load dotenv without `override`",
     ),
     KnownTool(
         name="Prisma 8",

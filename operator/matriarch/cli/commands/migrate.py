@@ -143,6 +143,9 @@ def check(
     show_errors: Annotated[
         bool, typer.Option("--show-errors", help="Print errors and COMMAND's output to stderr. They may quote rows.")
     ] = False,
+    no_backup: Annotated[
+        bool, typer.Option("--no-backup", help="Do not back up the real database before an unknown COMMAND runs.")
+    ] = False,
 ) -> None:
     """Rehearse the pending migrations on a copy, and change nothing.
 
@@ -170,7 +173,7 @@ def check(
         scratch=options.scratch,
         echo=sys.stderr.write if show_errors else None,
     )
-    migration_check.check(data, migrations, rules, options.output)
+    migration_check.check(data, migrations, rules, options.output, backs_up=not no_backup)
 
 
 def _checked_data(options: CheckCommandOptions) -> CheckedData:

@@ -13,6 +13,7 @@ from matriarch.cli.standalone.context import StoreAccess
 from matriarch.cli.standalone.migrate import Target
 from matriarch.cli.standalone.migration_backup import back_up, copy_options
 from matriarch.cli.standalone.migration_check_report import format_markdown, format_text
+from matriarch.cli.standalone.migration_safeguard import Safeguard, databases_at_risk
 from matriarch.cli.standalone.transfer import Transfer
 from matriarch.common.cancellation import StopFlag, in_thread
 from matriarch.common.database_url import is_sqlite_url
@@ -25,7 +26,7 @@ from matriarch.migrations.check import CheckOptions, CheckReport, check_command,
 from matriarch.migrations.deploy import DeployProgress
 from matriarch.migrations.other_tools.local_command import LocalCommand
 from matriarch.migrations.resolve import allowance_entry, migration_name
-from matriarch.migrations.restored_copy import Copy, CopyOptions, empty_copy, restored_copy
+from matriarch.migrations.restored_copy import Copy, CopyOptions, empty_copy, require_programs_for, restored_copy
 from matriarch.migrations.source import Engine, MigrationSource
 from matriarch.repository import catalog
 from matriarch.repository.spec import LocalStore, StoreSpec
@@ -44,14 +45,26 @@ class CheckedData:
     engine: Engine | None = None  # of an empty database
 
 
-def check(data: CheckedData, migrations: LocalCommand | Target, options: CheckOptions, output: str) -> None:
+def check(
+    data: CheckedData, migrations: LocalCommand | Target, options: CheckOptions, output: str, *, backs_up: bool = True
+) -> None:
     report = CheckReport()
     line = "Making a copy"
-    tracker, stop = (data.access.tracker, data.access.stop) if data.access else (ProgressTracker(), StopFlag())
+    tracker = data.access.tracker if data.access else ProgressTracker()
+    stop = data.access.stop if data.access else StopFlag()
 
     def on_progress(progress: DeployProgress) -> None:
         nonlocal line
         line = f"Rehearsing {progress.migration}"
+
+    async def run_command(command: LocalCommand, copy: Copy) -> None:
+        nonlocal line
+        at_risk = databases_at_risk(command) if backs_up else []
+        safeguard = Safeguard(at_risk, options.scratch, stop)
+        line = "Backing up the real database"
+        async with safeguard.protect():
+            line = "Rehearsing the command"
+            await check_command(copy, command, options, report, safeguard.on_copy_missed)
 
     async def work() -> MatriarchError | None:
         try:
@@ -59,8 +72,7 @@ def check(data: CheckedData, migrations: LocalCommand | Target, options: CheckOp
             place = replace(place, database=data.database or place.database)
             if isinstance(migrations, LocalCommand):
                 async with _make_copy(data, place, report, tracker, stop) as copy:
-                    on_progress(DeployProgress("Applying", "the command"))
-                    await check_command(copy, migrations, options, report)
+                    await run_command(migrations, copy)
                 return None
             source = migrations.read_source()
             allowed = [allowance_entry(source, entry) for entry in options.allow_destructive]
@@ -127,6 +139,7 @@ async def _make_copy(
                 report.checked_on += f" (database {server.database}, role {server.settings['user']})"
             yield copy
     elif data.url is not None:
+        await require_programs_for(data.url)
         async with temporary_folder(place.scratch) as folder:
             store = open_store(StoreSpec(local=LocalStore(path=str(folder))), stop)
             task = BackupTask(encryption=False)

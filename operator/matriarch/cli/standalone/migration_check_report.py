@@ -44,6 +44,8 @@ def _verdict(report: CheckReport, error: MatriarchError | None) -> str:
 
 
 def _basis(report: CheckReport) -> str:
+    if report.adopted_from:
+        return f"Checked on {report.checked_on}, following {report.adopted_from}."
     return report.checked_on and f"Checked on {report.checked_on}."
 
 

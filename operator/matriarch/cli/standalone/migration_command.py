@@ -18,14 +18,16 @@ from matriarch.migrations.deploy import DeployProgress
 from matriarch.migrations.other_tools.local_command import NAME, LocalCommand
 from matriarch.migrations.reasons import MigrationReason
 from matriarch.migrations.rehearsal import check_rehearsal
+from matriarch.migrations.restored_copy import require_programs_for
 from matriarch.migrations.runner import AppliedMigration
 
 
 def confirm_rehearsal(command: LocalCommand, *, yes: bool) -> None:
     if command.known is None:
         terminal.confirm(
-            f"Matriarch cannot test whether {command.words[0]} uses DATABASE_URL. If it does not, the rehearsal will "
-            "migrate the real database. Does it take its database only from DATABASE_URL?",
+            f"Matriarch cannot test whether {command.words[0]} will use the copy. With a URL in its own configuration, "
+            "or with dotenv's `override`, the rehearsal will migrate the real database. Does it take its database "
+            "from variables?",
             yes=yes,
         )
 
@@ -42,11 +44,14 @@ def deploy(
     display = DeployDisplay(as_json)
 
     async def back_up_and_rehearse(backup: MigrationBackup) -> None:
+        if rehearse:
+            await require_programs_for(url)
         name = await display.back_up(backup, url)
         if rehearse:
             display.line = lambda: "Rehearsing the command"
+            advise = partial(terminal.note, f"If the command has changed the real database, restore {name}.")
             async with backup.restore(name, url, loopback=True) as copy:
-                rehearsal = await command.rehearse(copy, backup.scratch, sys.stderr.write)
+                rehearsal = await command.rehearse(copy, backup.scratch, sys.stderr.write, on_copy_missed=advise)
             if failure := rehearsal.failure:  # The tool's output may have credentials, so it stays out of the JSON.
                 rehearsal = replace(rehearsal, failure=replace(failure, message=failure.error))
             display.rehearsal = rehearsal

@@ -2,18 +2,21 @@
 
 from __future__ import annotations
 
+import contextlib
 import os
 import shlex
 from collections.abc import Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from matriarch.cli.settings.project import Project
+from matriarch.cli.settings.project import DatabaseChoice, Project
 from matriarch.cli.standalone.migrate import Target
 from matriarch.cli.terminal import note, usage
+from matriarch.common.errors import Refused
 from matriarch.common.prisma_project import package_folder
 from matriarch.migrations.database import Timeouts
 from matriarch.migrations.known_tools import PRISMA_MIGRATIONS
+from matriarch.migrations.other_tools.redirection import ApplicationSettings
 from matriarch.migrations.project_tool import PRISMA_8, detect_tool, detect_tools, tool_in, why_no_files
 from matriarch.migrations.source import Tool
 
@@ -63,4 +66,21 @@ def choose_command(
         note(f"using {found.label}: {shlex.join(words)}")
     from matriarch.migrations.other_tools.local_command import LocalCommand
 
-    return LocalCommand(tuple(words), folder, timeouts, url, redirects_django=bool(found and found.name == "Django"))
+    is_django = found is not None and found.name == "Django"
+    settings = _application_settings(url, folder.absolute())
+    return LocalCommand(tuple(words), folder, timeouts, url, redirects_django=is_django, settings=settings)
+
+
+def _application_settings(url: str, folder: Path) -> ApplicationSettings:
+    """Gather every place from which a command in this folder may take its database."""
+    project = Project.find()
+    databases = [DatabaseChoice(url)] if url else []
+    with contextlib.suppress(Refused):  # With --url or --empty, the project's own setting need not be valid.
+        own = project.database(None, quiet=True)
+        if own and own.address not in [database.address for database in databases]:
+            databases.append(own)
+    # A script such as `npm run migrate` may change to the tool's folder first.
+    tool_folders = [project.root / tool.folder for tool in detect_tools(project.root)]
+    folders = list(dict.fromkeys([folder, project.root, *tool_folders]))
+    files = [variables for each in folders for variables in project.application_variables(each)]
+    return ApplicationSettings([dict(os.environ), *files], [database.url for database in databases], folders)

@@ -1,9 +1,9 @@
 """Run the user's own migration tool as a child process, on a copy or on the real database.
 
-A tool that ignores DATABASE_URL would migrate the real database during a rehearsal. So a known tool first runs its
-read-only command, which must open the copy. That alone proves too little, because the application's code may connect
-while the tool uses another URL. A column of the copy's history table is therefore renamed meanwhile, and the command
-must fail because of it.
+`redirection.py` puts the copy's address into the application's variables. A tool that ignores them would migrate the
+real database during a rehearsal. So a known tool first runs its read-only command, which must open the copy. That alone
+proves too little, because the application's code may connect while the tool uses another URL. A column of the copy's
+history table is therefore renamed meanwhile, and the command must fail because of it.
 """
 
 from __future__ import annotations
@@ -20,7 +20,6 @@ from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 from subprocess import DEVNULL
-from urllib.parse import urlencode
 
 from matriarch.common.database_url import is_sqlite_url, sqlite_path, unwrap_url
 from matriarch.common.errors import Refused
@@ -29,7 +28,9 @@ from matriarch.migrations import command_tool
 from matriarch.migrations.command_tool import CommandOutcome, end_sessions, libpq_environment
 from matriarch.migrations.database import Timeouts, open_database
 from matriarch.migrations.known_tools import KnownTool, recognise_command
+from matriarch.migrations.other_tools.addresses import format_url
 from matriarch.migrations.other_tools.django_settings import redirected_settings
+from matriarch.migrations.other_tools.redirection import ApplicationSettings
 from matriarch.migrations.reasons import MigrationReason
 from matriarch.migrations.rehearsal import Rehearsal
 from matriarch.migrations.restored_copy import Copy
@@ -39,6 +40,7 @@ from matriarch.sql.server import Server
 NAME = "command"  # stands for the name of the migration
 _KEPT_OUTPUT = 16_000  # characters
 _STOP_WITHIN = 10  # seconds
+_KEY_VARIABLE = "BACKUP_ENCRYPTION_KEY"
 _TLS_SETTINGS = ("sslmode", "sslrootcert", "sslcert", "sslkey")
 
 Echo = Callable[[str], object]
@@ -51,6 +53,7 @@ class LocalCommand:
     timeouts: Timeouts  # `statement` also limits the whole command
     given_url: str = field(default="", repr=False)  # The copy's URL gets its scheme, which may select a driver.
     redirects_django: bool = False
+    settings: ApplicationSettings = field(default_factory=ApplicationSettings)
 
     @property
     def known(self) -> KnownTool | None:
@@ -65,18 +68,27 @@ class LocalCommand:
         scratch: Path | None,
         echo: Echo | None,
         observer: contextlib.AbstractAsyncContextManager[None] | None = None,
+        on_copy_missed: Callable[[], None] = lambda: None,
     ) -> Rehearsal:
-        """The caller needs the user's consent unless the tool is `known`. Raises Refused (CopyNotReached)."""
+        """The caller needs the user's consent unless the tool is `known`. Raises Refused (CopyNotReached).
+
+        `on_copy_missed` is called unless the command is known to have opened the copy, however it ends.
+        """
         if found := recognise_command(self.words):
             await self._require_copy_is_reached(copy, *found)
 
         async def run() -> CommandOutcome:
-            async with observer or contextlib.nullcontext():
-                outcome, opened = await self._run_on_copy(self.words, copy, echo)
+            opened = False
+            try:
+                async with observer or contextlib.nullcontext():
+                    outcome, opened = await self._run_on_copy(self.words, copy, echo)
+            finally:
+                if not opened:
+                    on_copy_missed()
             if outcome.exit_code == 0 and not opened:
                 raise Refused(
                     "The command succeeded without opening the copy, so nothing was rehearsed. It may have migrated "
-                    "another database: check that one, and make the command use DATABASE_URL.",
+                    "another database: check that one, and make the command take its database from a variable.",
                     reason=MigrationReason.COPY_NOT_REACHED,
                 )
             return outcome
@@ -93,13 +105,14 @@ class LocalCommand:
         last_lines = re.sub(r"://\S*@", "://", " ".join(output.splitlines()[-3:]))[-400:]
         failure = f" It exited with code {outcome.exit_code}: {last_lines}" if outcome.exit_code else ""
         raise Refused(
-            f"{tool.name}'s read-only command `{shlex.join(tool.status)}` did not read the copy at DATABASE_URL, so a "
+            f"{tool.name}'s read-only command `{shlex.join(tool.status)}` did not read the copy, so a "
             f"rehearsal could migrate the real database. No migration was run. {tool.advice}.{failure}",
             reason=MigrationReason.COPY_NOT_REACHED,
         )
 
     async def _run_on_copy(self, words: Sequence[str], copy: Copy, echo: Echo | None) -> tuple[CommandOutcome, bool]:
         """Also return whether the command opened the copy."""
+        words = self.settings.arguments_for_copy(words, copy.url)
         if copy.superuser is not None:
             sessions = await end_sessions(copy)
             outcome = await self._run(words, copy.url, echo, is_copy=True)
@@ -113,36 +126,54 @@ class LocalCommand:
         return outcome, folder.stat().st_mtime > 0
 
     async def _run(self, words: Sequence[str], url: str, echo: Echo | None, *, is_copy: bool) -> CommandOutcome:
-        environment = self._environment(url, is_copy=is_copy)
+        environment = self._copy_environment(url) if is_copy else self._deploy_environment(url)
         with contextlib.ExitStack() as stack:
             if self.redirects_django:
                 environment |= stack.enter_context(redirected_settings(self.folder, is_copy=is_copy))
             return await _run_process(words, self.folder, environment, self.timeouts.statement, echo)
 
-    def _environment(self, url: str, *, is_copy: bool) -> dict[str, str]:
-        hidden = ("BACKUP_ENCRYPTION_KEY", "PG") if is_copy else ("BACKUP_ENCRYPTION_KEY",)
-        variables = {name: value for name, value in os.environ.items() if not name.startswith(hidden)}
-        variables |= libpq_environment(url, self.timeouts)
-        scheme = unwrap_url(self.given_url).partition(":")[0]
-        if is_sqlite_url(url):
-            prefix = self.known.sqlite_prefix if self.known else "sqlite:///" if scheme == "sqlite" else "file:"
-            tool_url = f"{prefix}{sqlite_path(url)}"
-        elif is_copy:
-            server = Server.from_url(url)
-            tool_url = url.partition("?")[0]
-            if scheme.startswith("postg"):
-                tool_url = scheme + tool_url.removeprefix("postgresql")
-            if re.search(r"[?&]schema=", self.given_url):  # Only Prisma accepts it. PGOPTIONS has it for the others.
-                tool_url += "?" + urlencode({"schema": server.schema})
-            variables["PGSSLROOTCERT"] = server.settings["sslrootcert"]
-            variables.setdefault("NODE_EXTRA_CA_CERTS", server.settings["sslrootcert"])
-        else:
-            tool_url = unwrap_url(url)
+    def _copy_environment(self, url: str) -> dict[str, str]:
+        # PGSERVICE or PGHOSTADDR would lead libpq back to the real server.
+        variables = _inherited_variables(without=(_KEY_VARIABLE, "PG"))
+        variables |= self.settings.for_copy(url)
+        variables |= self._standard_variables(url, is_copy=True)
+        if not is_sqlite_url(url):
+            ca_file = Server.from_url(url).settings["sslrootcert"]
+            variables["PGSSLROOTCERT"] = ca_file
+            variables.setdefault("NODE_EXTRA_CA_CERTS", ca_file)
+        return variables
+
+    def _deploy_environment(self, url: str) -> dict[str, str]:
+        variables = _inherited_variables(without=(_KEY_VARIABLE,))
+        variables |= self.settings.for_deploy(url)
+        variables |= self._standard_variables(url, is_copy=False)
+        if not is_sqlite_url(url):
             settings = Server.from_url(url).settings
             variables |= {f"PG{name.upper()}": settings[name] for name in _TLS_SETTINGS if name in settings}
-        # Projects behind a pooler migrate through DIRECT_URL. Other variables may repeat the real URL.
-        aliases = [name for name, value in variables.items() if value and value == self.given_url]
-        return variables | dict.fromkeys(["DATABASE_URL", "DIRECT_URL", *aliases], tool_url)
+        return variables
+
+    def _standard_variables(self, url: str, *, is_copy: bool) -> dict[str, str]:
+        """Return what every command gets. Projects behind a pooler migrate through DIRECT_URL."""
+        if is_sqlite_url(url):
+            tool_url = self._sqlite_url(url)
+        else:
+            like = self.given_url or self.settings.value("DATABASE_URL") or ""
+            tool_url = format_url(url, unwrap_url(like), is_copy=is_copy)
+        return libpq_environment(url, self.timeouts) | {"DATABASE_URL": tool_url, "DIRECT_URL": tool_url}
+
+    def _sqlite_url(self, url: str) -> str:
+        """Use the form that the tool is known to need, or else that of the application's own setting."""
+        like = unwrap_url(self.settings.value("DATABASE_URL") or self.given_url)
+        names_driver = like.startswith("sqlite+")
+        if self.known and self.known.sqlite_prefix is not None and not names_driver:
+            return f"{self.known.sqlite_prefix}{sqlite_path(url)}"
+        if unwrap_url(self.given_url).startswith("sqlite:") and not names_driver:
+            like = "sqlite:///"
+        return format_url(url, like, is_copy=False)
+
+
+def _inherited_variables(*, without: tuple[str, ...]) -> dict[str, str]:
+    return {name: value for name, value in os.environ.items() if not name.startswith(without)}
 
 
 @contextlib.asynccontextmanager

@@ -1,0 +1,192 @@
+"""A check leaves the real database alone, wherever real drizzle-kit, Knex and Alembic find its address."""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+import shlex
+import shutil
+
+import pytest
+
+from dev import migration_tools
+from dev.applications.packages import npm_packages
+from dev.applications.urls import sqlite_file, with_host
+from dev.host import run
+from matriarch.backup.postgresql import installed_tools
+from matriarch.sql.url import parse_url
+from tests.migrations.checks import check, deploy, matriarch
+
+pytestmark = pytest.mark.timeout(600)
+
+CREATE = "CREATE TABLE guest (id integer PRIMARY KEY, note text)"
+FILL = "INSERT INTO guest VALUES (1, 'keep')"
+DROP = "ALTER TABLE guest DROP COLUMN note"
+LOSS = "DestructiveMigration"
+COMMAND = ("--tool", "command", "--")
+DRIZZLE = ("--yes", "--scratch", "scratch", *COMMAND, "drizzle-kit", "migrate")
+
+
+@pytest.fixture
+def app(project, monkeypatch):
+    shutil.rmtree(project.root / "prisma")
+    (project.root / "node_modules").symlink_to(npm_packages().modules)
+    monkeypatch.setenv("PATH", f"{migration_tools.python_tools()}{os.pathsep}{npm_packages().search_path}")
+    monkeypatch.chdir(project.root)
+    return project
+
+
+def node_url(app):
+    """Without a port of its own, node-postgres would take that of the copy from PGPORT."""
+    return app.url if sqlite_file(app.url) else f"{with_host(app.url)}&port=5432"
+
+
+def is_intact(app):
+    return app.sql("SELECT * FROM guest") == [(1, "keep")]
+
+
+def prepare_drizzle(app, url="process.env.SHOP_URL", preamble=""):
+    """Apply one migration with drizzle-kit, and add one that drops a column."""
+    entries = []
+
+    def add(tag, sql):
+        entries.append({"idx": len(entries), "when": 1767225600000 + 5000 * len(entries), "tag": tag})
+        (app.root / f"drizzle/{tag}.sql").write_text(sql)
+        (app.root / "drizzle/meta/_journal.json").write_text(json.dumps({"dialect": app.engine, "entries": entries}))
+
+    (app.root / "drizzle/meta").mkdir(parents=True)
+    (app.root / ".env").write_text(f"SHOP_URL={node_url(app)}\n")
+    config = f"{{ dialect: '{app.engine}', out: 'drizzle', dbCredentials: {{ url: {url} }} }}"
+    (app.root / "drizzle.config.ts").write_text(f"{preamble}\nexport default {config};")
+    add("0000_guest", CREATE)
+    run("drizzle-kit", "migrate")
+    app.sql(FILL)
+    add("0001_drop", DROP)
+
+
+def follow_restore_advice(app, output):
+    (advice,) = re.findall(r"`matriarch (restore .*?)`", output)
+    matriarch(app, *(app.url if word == "URL" else word for word in shlex.split(advice)), "--yes")
+
+
+def test_drizzle_kit_gets_the_copy_in_a_variable_of_the_dotenv_file(app):
+    prepare_drizzle(app)
+    check(app, "--url", app.url, *DRIZZLE, reason=LOSS)
+    check(app, "--empty", app.engine, "--no-backup", *DRIZZLE)
+    assert is_intact(app)
+    assert not list((app.root / "scratch").iterdir())
+
+
+def test_drizzles_files_are_checked_and_drizzle_kit_still_deploys_them(app):
+    prepare_drizzle(app)
+    assert check(app, "--url", app.url, reason=LOSS)["pending"] == ["0001_drop"]
+    assert "Drizzle" in check(app, "--url", app.url, "--allow-destructive", "0001_drop")["adopted_from"]
+    assert is_intact(app)
+    deploy(app, "--no-backup", reason="NotBaselined")
+    run("drizzle-kit", "migrate")
+    assert check(app, "--url", app.url)["pending"] == []
+
+
+def test_a_literal_url_is_undone_from_the_projects_store(app):
+    prepare_drizzle(app, url=json.dumps(node_url(app)))
+    app.sql("UPDATE guest SET note = 'older'")
+    matriarch(app, "init", "--yes", "--url", app.url)
+    app.sql("UPDATE guest SET note = 'keep'")
+
+    done = matriarch(app, "migrate", "check", *DRIZZLE, expect=1)
+
+    assert not is_intact(app)
+    assert not list((app.root / "scratch").iterdir())
+    follow_restore_advice(app, done.stderr)
+    assert is_intact(app)
+    matriarch(app, "backup")
+
+
+def test_dotenvs_override_is_undone_without_a_project(app):
+    prepare_drizzle(app, preamble="require('dotenv').config({ override: true });")
+
+    done = matriarch(app, "migrate", "check", "--empty", app.engine, "-o", "json", *DRIZZLE, expect=1)
+
+    assert json.loads(done.stdout)["error"]["reason"] == "CopyNotReached"
+    follow_restore_advice(app, done.stderr)
+    assert is_intact(app)
+
+
+def test_knex_gets_the_copy_in_pieces_and_is_stopped_if_it_overrides_them(app):
+    def add(name, sql):
+        code = f"exports.up = knex => knex.raw({sql!r}); exports.down = async () => {{}};"
+        (app.root / f"migrations/{name}.js").write_text(code)
+
+    if app.engine == "sqlite":
+        variables = "DB_FILENAME=./dev.db"
+        config = "client: 'better-sqlite3', useNullAsDefault: true, connection: { filename: env.DB_FILENAME }"
+    else:
+        variables = "DB_HOST={host}\nDB_NAME={dbname}\nDB_USER={user}".format_map(parse_url(app.url).settings)
+        config = """client: 'pg', connection: {
+            host: env.DB_HOST, port: env.DB_PORT, database: env.DB_NAME, user: env.DB_USER, password: env.DB_PASSWORD
+        }"""
+    (app.root / ".env.local").write_text(variables)
+    knexfile = app.root / "knexfile.js"
+    knexfile.write_text(f"""
+        require('dotenv').config({{ path: '.env.local', override: false }});
+        const env = process.env;
+        module.exports = {{ {config} }};
+    """)
+    (app.root / "migrations").mkdir()
+    add("1_guest", CREATE)
+    run("knex", "migrate:latest")
+    app.sql(FILL)
+    add("2_drop", DROP)
+    command = (*COMMAND, "knex", "migrate:latest")
+
+    deploy(app, "--store", "store", *command, reason=LOSS)
+    check(app, "--store", "store", *command, reason=LOSS)
+    knexfile.write_text(knexfile.read_text().replace("override: false", "override: true"))
+    check(app, "--url", app.url, *command, reason="CopyNotReached")
+    assert is_intact(app)
+
+
+def test_alembic_gets_the_copy_in_an_exported_variable_with_another_spelling(app, monkeypatch):
+    def add(revision, previous, sql):
+        header = f"from alembic import op\nrevision = {revision!r}\ndown_revision = {previous!r}"
+        (app.root / f"db/versions/{revision}.py").write_text(f"{header}\ndef upgrade():\n    op.execute({sql!r})\n")
+
+    url = "sqlite:///dev.db" if sqlite_file(app.url) else app.url.replace("postgresql:", "postgresql+psycopg:")
+    monkeypatch.setenv("SHOP_DSN", url)
+    run("alembic", "init", "db")
+    env = app.root / "db/env.py"
+    setting = 'import os; config.set_main_option("sqlalchemy.url", os.environ["SHOP_DSN"].replace("%", "%%"))'
+    env.write_text(env.read_text().replace("config = context.config", f"config = context.config\n{setting}"))
+    add("first", None, CREATE)
+    run("alembic", "upgrade", "head")
+    app.sql(FILL)
+    add("second", "first", DROP)
+
+    check(app, "--url", app.url, reason=LOSS)
+    assert is_intact(app)
+
+
+def test_a_database_out_of_reach_does_not_stop_the_check(postgresql, tmp_path):
+    postgresql.prepare(f"{CREATE}; {FILL}")
+    matriarch(postgresql, "backup", "--url", postgresql.url, "--store", "store")
+    unreachable = f"postgresql://app@/shop?host={tmp_path}"
+    check(postgresql, "--store", "store", "--url", unreachable, "--yes", *COMMAND, "psql", "-c", DROP, reason=LOSS)
+
+
+def test_another_tools_dirty_history_fails_the_check(sqlite):
+    sqlite.sql(f"{CREATE}; CREATE TABLE schema_migrations AS SELECT 1 AS version, 1 AS dirty")
+    (sqlite.root / "db").mkdir()
+    (sqlite.root / "db/1_guest.up.sql").write_text(CREATE)
+    check(sqlite, "--url", sqlite.url, "--tool", "sql", "--migrations", "db", reason="UnresolvedMigration")
+
+
+def test_a_missing_server_is_reported_before_the_backup(postgresql, monkeypatch):
+    postgresql.prepare(CREATE, DROP)
+    monkeypatch.setenv("PATH", str(postgresql.root))
+    monkeypatch.setattr(installed_tools, "INSTALL_FOLDERS", ())
+    monkeypatch.setattr(installed_tools, "system_names", lambda: ["debian"])
+    for command in (["check"], ["deploy", "--rehearse", "--store", "store"]):
+        done = matriarch(postgresql, "migrate", *command, "--url", postgresql.url, expect=1)
+        assert re.search(r"apt install postgresql-\d+`", done.stderr)
+    assert not (postgresql.root / "store").exists()
