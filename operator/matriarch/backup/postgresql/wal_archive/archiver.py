@@ -476,9 +476,7 @@ class Archiver:
         if name.kind == "history":
             state.histories.add(name.timeline)
         if not state.errors:
-            self._error = ""
-            self._reason = ""
-            self._failing_since = None
+            self._clear_error()
         if size is None:
             state.skipped.add(name.text)
             return
@@ -508,11 +506,17 @@ class Archiver:
         if reason in _CREDENTIALS:
             self._repository = None  # Credentials and keys are files that a rotation replaces, so read them again.
 
+    def _clear_error(self) -> None:
+        self._error = ""
+        self._reason = ""
+        self._failing_since = None
+
     def _fail(self, error: MatriarchError) -> None:
         text = str(error)
         if text != self._error:
             log.warning("%s", text)
-        self._error, self._reason = text, str(getattr(error, "reason", ""))
+        self._error = text
+        self._reason = str(getattr(error, "reason", ""))
         self._failing_since = self._failing_since or time.time()
 
     async def _in_thread(self, call: Callable[[], T]) -> T:

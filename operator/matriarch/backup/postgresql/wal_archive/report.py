@@ -13,6 +13,7 @@ class ArchiveReason(enum.StrEnum):
     SPLIT_BRAIN = "SplitBrain"  # The store has a file with the same name and different content.
     FILE_GONE = "FileGone"  # The file vanished or changed while it was read. PostgreSQL cleans up after it.
     OTHER_SYSTEM = "OtherSystem"  # A clone or Restore replaced the data that this process was started for.
+    NOT_STARTED = "NotStarted"  # The instance has no data yet.
     NOT_YET = "NotYet"  # A replica is waiting for its primary to store the file.
 
 

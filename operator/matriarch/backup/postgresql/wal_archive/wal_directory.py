@@ -51,6 +51,8 @@ class WalDirectory:
         try:
             with (self._pgdata / "global" / "pg_control").open("rb") as file:
                 raw = file.read(8)
+        except FileNotFoundError:
+            raise Unavailable("the data directory cannot be read yet", reason=ArchiveReason.NOT_STARTED) from None
         except OSError as error:
             raise Unavailable(f"the data directory cannot be read yet ({error.strerror})") from None
         if len(raw) != 8 or not any(raw):
