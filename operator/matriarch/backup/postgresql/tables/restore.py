@@ -16,6 +16,7 @@ import asyncpg
 from matriarch.backup.postgresql.drill.recovered import RecoverySource, recovered
 from matriarch.backup.postgresql.drill.server import START_TIMEOUT, temporary_server
 from matriarch.backup.postgresql.load import disk_space
+from matriarch.backup.postgresql.load.locales import MISSING_LOCALE
 from matriarch.backup.postgresql.load.naming import restored_extensions
 from matriarch.backup.postgresql.load.request import RestoreRequest
 from matriarch.backup.postgresql.load.restore import restore
@@ -179,7 +180,8 @@ async def _loaded(
                 store=store, servers=[place.server], keys=source.keys, task=load, tracker=tracker, stop=source.stop
             )
         )
-        tracker.warnings.clear()  # they concern only the temporary server
+        # A replaced collation reaches the restored tables. Other warnings concern only the temporary server.
+        tracker.warnings[:] = [warning for warning in tracker.warnings if warning.startswith(MISSING_LOCALE)]
         is_complete = not databases[task.database].unlogged_skipped
         yield _RestoredBackup(place.server, database, opened.body.name, has_unlogged_rows=is_complete)
 
