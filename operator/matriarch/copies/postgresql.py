@@ -26,16 +26,18 @@ from matriarch.common.reasons import Reason
 from matriarch.copies.postgresql_destination import (
     OPERATOR_SCHEMAS,
     OWN_LARGE_OBJECTS,
-    DatabaseIdentity,
+    parse_provenance,
     read_destination,
 )
 from matriarch.copies.postgresql_loader import SCHEDULERS, CopyLoader, CopyRoles
 from matriarch.copies.postgresql_scrub import Scrub
-from matriarch.copies.request import CopyRequest, source_error
+from matriarch.copies.provenance import DatabaseIdentity, Provenance
+from matriarch.copies.request import CopyOutcome, CopyRequest, source_error
 from matriarch.copies.script import ScrubScript
 from matriarch.jobs.spec import RestoreTask
 from matriarch.postgres.session_settings import TEXT_OUTPUT, set_sql
 from matriarch.postgres.sql import quote
+from matriarch.repository.manifest import OpenedManifest
 from matriarch.repository.manifest_body import Database
 from matriarch.sql.application import adopt_sql
 from matriarch.sql.roles import StoredSetting, read_stored_settings
@@ -54,8 +56,13 @@ _KEPT_ROWS = re.compile(rf".*{BEFORE}[0-9a-f]{{10}}")  # a schema with the rows 
 _SOURCE_ONLY_SETTING = re.compile(r"role|default_transaction_read_only|(matriarch|pgaudit)\..*|\w+_preload_libraries")
 
 
+def provenance_in(backup: OpenedManifest, database: Database) -> Provenance:
+    identity = DatabaseIdentity(backup.body.origin.system_identifier, database.name)
+    return parse_provenance(identity, (database.properties.comment or "").splitlines())
+
+
 async def check_destination(
-    server: Server, source: DatabaseIdentity, source_major: int, *, scrubs: bool, confirmed: bool
+    server: Server, source: Provenance, source_major: int, *, scrubs: bool, confirmed: bool
 ) -> tuple[Server, ServerFacts]:
     """Return the server with a database that exists, and its facts. Raises MatriarchError, or NeedsConfirmation."""
     assert server.database is not None
@@ -69,7 +76,7 @@ async def check_destination(
         async with server.session("postgres", name=SESSION_NAME) as session:
             facts = await read_server_facts(session)
             may_create = await session.fetchval("SELECT rolcreatedb FROM pg_roles WHERE rolname = current_user")
-        if (facts.system_identifier, name) == source:
+        if (facts.system_identifier, name) == source.identity:
             raise source_error(f"Database {name} at {server.address}") from None
         if not (may_create or facts.superuser):
             raise Refused(
@@ -87,28 +94,32 @@ async def check_destination(
     return server, facts
 
 
-async def copy(request: CopyRequest, database: Database, destination: Server) -> tuple[int, int]:
-    """Return the numbers of tables and rows before the scrub. Raises MatriarchError, leaving the earlier copy."""
+async def copy(request: CopyRequest, database: Database, destination: Server) -> CopyOutcome:
+    """Raises MatriarchError, leaving the earlier copy."""
     assert destination.database is not None
     origin = request.backup.body.origin
-    source = DatabaseIdentity(origin.system_identifier, database.name)
+    source = provenance_in(request.backup, database)
     server, facts = await check_destination(
         destination, source, origin.major, scrubs=request.scrub is not None, confirmed=request.confirmed
     )
-    task = RestoreTask(backup=request.backup.body.name, mode="in-place", restore_id="copy")
+    task = RestoreTask(backup=request.backup.body.name, mode="in-place", restore_id="copy", locale_fallback=True)
     restore = RestoreRequest(
         store=request.store, servers=[server], keys=(), task=task, tracker=request.tracker, stop=request.stop
     )
-    steps = partial(_CopySteps, request, source)
+    outcome = CopyOutcome()
+    steps = partial(_CopySteps, request, source, outcome)
     done = await restore_schemas(restore, server, facts, request.backup, database, destination.database, steps)
-    return done.tables, done.rows
+    return replace(outcome, tables=done.tables, rows=done.rows)
 
 
 class _CopySteps(SchemaRestore):
-    def __init__(self, request: CopyRequest, source: DatabaseIdentity, *arguments: Any, **more: Any) -> None:
+    def __init__(
+        self, request: CopyRequest, source: Provenance, outcome: CopyOutcome, *arguments: Any, **more: Any
+    ) -> None:
         super().__init__(*arguments, **more)
         self._request = request
         self._source = source
+        self._outcome = outcome
         self._owner = ""
         self._stale_schemas = set[str]()
 
@@ -147,25 +158,27 @@ class _CopySteps(SchemaRestore):
         assert isinstance(loader, CopyLoader)
         await self._session.execute(set_sql({**TEXT_OUTPUT, "search_path": ""}))
         loaded = await self._compare(scope, untouched | loader.without_rows)
-        if self._request.scrub is not None:
-            await self._scrub(self._request.scrub, loader)
-        mark = (await read_destination(self._session)).mark_sql(scrubbed=self._request.scrub is not None)
+        scrub = await self._scrub(self._request.scrub, loader) if self._request.scrub else None
+        mark = (await read_destination(self._session)).mark_sql(self._source, scrubbed=scrub is not None)
         last = [*await self._database_statements(), *await self._names(_STOP_PARTMAN), mark]
         self.warnings += await loader.finish(last)
+        if scrub is not None:
+            self._outcome.scrub_check, warnings = await scrub.finish()
+            self.warnings += warnings
         if (await read_destination(self._session)).copied_schemas is None:
             self.warnings.append("Only the database's owner can mark it as a copy, so a refresh needs --yes.")
         return loaded
 
-    async def _scrub(self, script: ScrubScript, loader: CopyLoader) -> None:
-        self._tracker.step("Scrubbing")
+    async def _scrub(self, script: ScrubScript, loader: CopyLoader) -> Scrub:
         settings = loader.settings.for_rows()
         # The script creates its own objects in the first schema of the path.
         first = f"{quote(self._server.schema)}, " if self._server.schema else ""
         settings["search_path"] = first + settings["search_path"].removeprefix("pg_catalog, ")
-        scrub = Scrub(self._session, script, settings)
+        scrub = Scrub(self._session, script, self._request.scrub_policy, settings, self._tracker)
         self.warnings += await scrub.run(loader.unlogged_in_source, loader.stand_in_keys)
         if self._database.large_objects.count:
             self.warnings.append("Large objects reached the destination's WAL and data files before the scrub.")
+        return scrub
 
     async def _database_statements(self) -> list[str]:
         """Give the copy the settings of the source database and its owner, unless it has values of its own."""

@@ -1,7 +1,7 @@
 """Recognize a copy's source and an earlier copy, by what the server reports and not by a URL.
 
 A line in the database's comment marks a copy, and lists its schemas. The line names the server and the database, so it
-is void after a restore elsewhere or a rename.
+is void after a restore elsewhere or a rename. A second line records the copy's sources.
 """
 
 from __future__ import annotations
@@ -9,10 +9,10 @@ from __future__ import annotations
 import contextlib
 import json
 from dataclasses import dataclass
-from typing import NamedTuple
 
 from matriarch.backup.postgresql.owner.replaced import SchemaObject, read_objects
 from matriarch.backup.postgresql.owner.schemas import read_schemas
+from matriarch.copies.provenance import DatabaseIdentity, Provenance
 from matriarch.copies.request import NOT_COPIED, WAS_SCRUBBED, NeedsConfirmation, source_error
 from matriarch.postgres.sql import literal, quote
 from matriarch.sql.server import Session
@@ -23,15 +23,11 @@ OPERATOR_SCHEMAS = frozenset(("matriarch_monitor", "matriarch_pooler", "matriarc
 
 _MARK = "Made by matriarch copy: "
 _SCRUBBED = f"{_MARK}scrubbed"
+_SOURCES = f"{_MARK}from "
 _DATABASE = """
     SELECT system_identifier::text, datname, oid, coalesce(shobj_description(oid, 'pg_database'), '')
     FROM pg_control_system(), pg_database WHERE datname = current_database()
 """
-
-
-class DatabaseIdentity(NamedTuple):
-    system_identifier: str  # A primary and its standbys share it.
-    name: str
 
 
 @dataclass(frozen=True, slots=True)
@@ -55,12 +51,18 @@ class Destination:
                     return list(json.loads(line.removeprefix(self._prefix)))
         return None
 
-    def check(self, source: DatabaseIdentity, address: str, *, scrubs: bool, confirmed: bool) -> None:
+    @property
+    def provenance(self) -> Provenance:
+        return parse_provenance(self.identity, self.comment)
+
+    def check(self, source: Provenance, address: str, *, scrubs: bool, confirmed: bool) -> None:
         """Raise Refused or NeedsConfirmation."""
         where = f"Database {self.identity.name} at {address}"
         copied = self.copied_schemas
-        if self.identity == source:
+        if self.identity == source.identity:
             raise source_error(where)
+        if self.objects and not confirmed and (objection := self.provenance.objection_to(source)):
+            raise NeedsConfirmation(f"{where} {objection}")
         if _SCRUBBED in self.comment and not scrubs and not confirmed:
             raise NeedsConfirmation(f"{where} {WAS_SCRUBBED}")
         others = sorted({each.schema for each in self.objects}.difference(copied or ()))
@@ -69,15 +71,25 @@ class Destination:
         if others and not confirmed:
             raise NeedsConfirmation(f"{where} has data in {', '.join(others)}, {NOT_COPIED}")
 
-    def mark_sql(self, *, scrubbed: bool) -> str:
+    def mark_sql(self, source: Provenance, *, scrubbed: bool) -> str:
         lines = [line for line in self.comment if not line.startswith(_MARK)]
         schemas = sorted({"public", *(each.schema for each in self.objects)})
-        comment = "\n".join([*lines, self._prefix + json.dumps(schemas), *([_SCRUBBED] if scrubbed else [])])
+        lines.append(self._prefix + json.dumps(schemas))
+        lines.append(_SOURCES + self.provenance.refreshed_from(source).record())
+        if scrubbed:
+            lines.append(_SCRUBBED)
+        comment = "\n".join(lines)
         return f"COMMENT ON DATABASE {quote(self.identity.name)} IS {literal(comment)}"
 
 
-async def read_identity(session: Session) -> DatabaseIdentity:
-    return DatabaseIdentity(*(await session.fetch(_DATABASE))[0][:2])
+def parse_provenance(identity: DatabaseIdentity, comment: list[str]) -> Provenance:
+    record = next((line.removeprefix(_SOURCES) for line in comment if line.startswith(_SOURCES)), "")
+    return Provenance.parse(identity, record)
+
+
+async def read_provenance(session: Session) -> Provenance:
+    ((system, name, _, comment),) = await session.fetch(_DATABASE)
+    return parse_provenance(DatabaseIdentity(system, name), comment.splitlines())
 
 
 async def read_destination(session: Session) -> Destination:

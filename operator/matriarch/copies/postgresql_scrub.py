@@ -3,7 +3,8 @@
 
 The tables are still unlogged, so their rows reach no WAL, replica, archive or subscriber. SET LOGGED then writes the
 surviving rows to new files, without old row versions or dropped columns. The server deletes the first files when the
-transaction ends, whether it commits or not, and after a crash.
+transaction ends, whether it commits or not, and after a crash. The search for replaced values precedes SET LOGGED, so a
+copy that fails it leaves no trace either.
 """
 
 from __future__ import annotations
@@ -14,9 +15,21 @@ from collections.abc import Collection, Mapping, Sequence
 import asyncpg
 
 from matriarch.backup.postgresql.load.errors import without_row_values
-from matriarch.copies.script import ScrubScript, appended_tables, log_warnings, only_derives_values
+from matriarch.common.progress import ProgressTracker
+from matriarch.copies.script import (
+    ScrubScript,
+    appended_tables,
+    log_warnings,
+    only_derives_values,
+    without_comments,
+    words_in,
+)
+from matriarch.copies.verification.postgresql import MATERIALIZED_VIEWS, TABLES, search_tables, take_sample
+from matriarch.copies.verification.search import Search
+from matriarch.copies.verification.verdict import DisabledTrigger, Evidence, ScrubCheck, ScrubPolicy
 from matriarch.postgres.sql import literal
 from matriarch.sql.application import adopt_sql, with_function_paths
+from matriarch.sql.catalog import read_tables
 from matriarch.sql.keys import DECLARED, read_foreign_keys
 from matriarch.sql.row_security import all_rows_visible
 from matriarch.sql.server import Session
@@ -57,11 +70,25 @@ END"""
 _OWN_SETTINGS = "RESET ROLE; SET LOCAL search_path = ''; SET LOCAL statement_timeout = 0"
 
 
+def _code(trigger: asyncpg.Record) -> str:
+    return without_comments(trigger["body"], "postgresql")
+
+
 class Scrub:
-    def __init__(self, session: Session, script: ScrubScript, settings: Mapping[str, str]) -> None:
+    def __init__(
+        self,
+        session: Session,
+        script: ScrubScript,
+        policy: ScrubPolicy,
+        settings: Mapping[str, str],
+        tracker: ProgressTracker,
+    ) -> None:
         self._session = session
         self._script = script
+        self._policy = policy
         self._settings = settings
+        self._tracker = tracker
+        self._evidence: Evidence | None = None
 
     async def run(self, stay_unlogged: Sequence[str], stand_in_keys: Mapping[str, str]) -> list[str]:
         """Return warnings. After an error, the caller must not commit."""
@@ -71,16 +98,41 @@ class Scrub:
         triggers = [
             each
             for each in await session.fetch(_TRIGGERS_AND_RULES, tables)
-            if not (each["may_derive"] and only_derives_values(each["body"]))
+            if not (each["may_derive"] and only_derives_values(_code(each)))
         ]
         disabled = {each["oid"]: _ENABLE[each["state"]] for each in triggers if each["state"] in _ENABLE}
         await self._switch_triggers(tables, dict.fromkeys(disabled, "DISABLE"))
         async with all_rows_visible(session, tables):
+            before = await take_sample(session, self._tracker)
+            self._tracker.step("Scrubbing")
             await self._run_script(tables)
-            warnings = await self._empty_logs(tables, triggers)
+            logs, warnings = await self._empty_logs(tables, triggers)
+            search = Search(before, await take_sample(session, self._tracker, before.size))
+            await search_tables(session, self._tracker, search, TABLES)
+            self._evidence = Evidence(search, self._script, await self._still_disabled(tables, disabled), logs)
+            self._evidence.judge(self._policy)
+            self._tracker.step("Rewriting")
             await self._rewrite(tables, unlogged, stand_in_keys)
         await self._switch_triggers(tables, disabled)
         return warnings
+
+    async def finish(self) -> tuple[ScrubCheck, list[str]]:
+        """Search the materialized views, once they are refreshed. Return the result of the search, and its warnings."""
+        assert self._evidence is not None
+        await self._session.execute(_OWN_SETTINGS)
+        await search_tables(self._session, self._tracker, self._evidence.search, MATERIALIZED_VIEWS)
+        return self._evidence.judge(self._policy)
+
+    async def _still_disabled(self, oids: Sequence[int], disabled: Collection[int]) -> list[DisabledTrigger]:
+        """The script may have enabled a trigger."""
+        tables = {table.oid: table for table in await read_tables(self._session, "c.relkind IN ('r', 'p')")}
+        found = []
+        for each in await self._session.fetch(_TRIGGERS_AND_RULES, oids):
+            if each["oid"] in disabled and each["state"] not in _ENABLE:
+                root = tables[tables[each["table"]].root]
+                words = words_in(_code(each)) | words_in(each["arguments"].decode())
+                found.append(DisabledTrigger(each["name"], root.label, words))
+        return found
 
     async def _oids(self, query: str, *arguments: object) -> list[int]:
         return [oid for (oid,) in await self._session.fetch(query, *arguments)]
@@ -112,14 +164,15 @@ class Scrub:
                 message = f"{kind} ({state}). The message is withheld, since it can quote a row"
             raise self._script.failure(message, line)
 
-    async def _empty_logs(self, oids: Sequence[int], triggers: Sequence[asyncpg.Record]) -> list[str]:
+    async def _empty_logs(self, oids: Sequence[int], triggers: Sequence[asyncpg.Record]) -> tuple[set[str], list[str]]:
+        """Return the names of all logs of the scrubbed tables, and warnings."""
         named = self._script.names()
         tables = await self._session.fetch(_TABLES, oids)
         untouched = {each["oid"]: each for each in tables if not each["changed"] and each["name"].lower() not in named}
         logs = set[str]()
         for trigger in triggers:
             if trigger["sees_old_rows"] and trigger["table"] not in untouched:
-                logs |= appended_tables(trigger["body"])
+                logs |= appended_tables(_code(trigger))
                 # A generic trigger gets the name of its history table as an argument.
                 logs.update(re.findall(r"\w*(?:audit|histor)\w*", trigger["arguments"].decode().lower()))
         emptied = [each for each in tables if each["name"].lower() in logs - named and not each["referenced"]]
@@ -130,7 +183,7 @@ class Scrub:
             for each in untouched.values()
             if not each["is_partition"] and await self._session.fetchval(f"SELECT EXISTS (TABLE {each['identifier']})")
         ]
-        return log_warnings([each["name"] for each in emptied], filled)
+        return logs, log_warnings([each["name"] for each in emptied], filled)
 
     async def _rewrite(self, oids: Sequence[int], stay_unlogged: Collection[int], stand_ins: Mapping[str, str]) -> None:
         # A logged table cannot refer to an unlogged one, and keys can form a cycle.

@@ -9,6 +9,7 @@ from matriarch.common.errors import Refused
 from matriarch.common.progress import ProgressTracker
 from matriarch.common.reasons import Reason
 from matriarch.copies.script import ScrubScript
+from matriarch.copies.verification.verdict import ScrubCheck, ScrubPolicy
 from matriarch.repository.manifest import OpenedManifest
 from matriarch.repository.stores.base import Store
 
@@ -21,9 +22,17 @@ class CopyRequest:
     store: Store
     backup: OpenedManifest
     scrub: ScrubScript | None
+    scrub_policy: ScrubPolicy
     confirmed: bool  # The user agreed to replace data that is not an earlier copy.
     tracker: ProgressTracker
     stop: StopFlag
+
+
+@dataclass(slots=True)
+class CopyOutcome:
+    tables: int | None = None  # None in a dry run
+    rows: int | None = None  # before the scrub
+    scrub_check: ScrubCheck | None = None
 
 
 class NeedsConfirmation(Refused):

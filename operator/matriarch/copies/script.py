@@ -10,6 +10,7 @@ from typing import Self
 from matriarch.common.errors import Refused
 from matriarch.common.reasons import Reason
 from matriarch.migrations.statements import IDENTIFIER, QUALIFIED, Engine, Statement, parse_name, split_statements
+from matriarch.sql.tokens import tokenize
 
 # The copy does all of these itself, after the last statement. Any earlier, they could store unscrubbed values.
 _SKIPPED = r"(BEGIN|START TRANSACTION|COMMIT|END|VACUUM|ANALY[SZ]E|REFRESH MATERIALIZED VIEW)\b"
@@ -44,6 +45,12 @@ class ScrubScript:
         """Return the words and quoted names outside comments and strings, in lower case."""
         return {_last_part(name) for each in self.statements for name in re.findall(IDENTIFIER, each.code)}
 
+    def may_rewrite(self, table: str, column: str) -> bool:
+        """Return whether a statement other than a DELETE mentions both names."""
+        changes = (each.text.lower() for each in self.statements if not each.match(r"DELETE\b"))
+        names = {table.lower(), column.lower()}
+        return any(names <= words_in(text) for text in changes if table.lower() in text)
+
     def failure(self, cause: str, line: int | None = None) -> Refused:
         where = f"at line {line}" if line else "in the checks after its last statement"
         return Refused(
@@ -53,6 +60,19 @@ class ScrubScript:
 
 def _last_part(name: str) -> str:
     return parse_name(name, "sqlite")[-1]
+
+
+def without_comments(sql: str, engine: Engine) -> str:
+    return "".join(" " if token.kind == "comment" else token.text for token in tokenize(sql, engine))
+
+
+def words_in(sql: str) -> set[str]:
+    """Return everything that could be a name, in lower case. Strings count, because they can be dynamic SQL."""
+    return {*parse_name(sql, "sqlite"), *re.findall(r"\w+", sql.lower())}
+
+
+def looks_like_log(table: str) -> bool:
+    return bool(_LOG_NAME.search(table))
 
 
 def appended_tables(trigger_body: str) -> set[str]:
@@ -72,7 +92,7 @@ def only_derives_values(trigger_body: str) -> bool:
 
 def log_warnings(emptied: Collection[str], unchanged: Iterable[str]) -> list[str]:
     """`unchanged` has the tables that the script neither named nor changed."""
-    suspects = [name for name in unchanged if name not in emptied and _LOG_NAME.search(name)]
+    suspects = [name for name in unchanged if name not in emptied and looks_like_log(name)]
     lists = {
         "These logs were emptied, because triggers fill them from scrubbed tables": emptied,
         "These tables look like logs and may hold old values, but the scrub script does not name them": suspects,

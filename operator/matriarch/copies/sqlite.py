@@ -21,7 +21,9 @@ from matriarch.backup.sqlite.scratch import scratch_database
 from matriarch.common.database_url import require_file
 from matriarch.common.errors import Corrupt
 from matriarch.copies.request import NOT_COPIED, WAS_SCRUBBED, CopyRequest, NeedsConfirmation, source_error
+from matriarch.copies.sqlite_provenance import read_provenance, write_provenance
 from matriarch.copies.sqlite_scrub import scrub
+from matriarch.copies.verification.verdict import ScrubCheck
 from matriarch.sql.sqlite import database
 
 _JOURNAL_FORMAT, _APPLICATION_ID = 18, 68  # offsets in the file's header
@@ -42,6 +44,8 @@ def check_destination(path: Path, source: Path, *, is_live: bool, scrubs: bool, 
         if (is_live or not is_copy) and os.access(source, os.F_OK) and path.samefile(source):
             raise source_error(str(path))
         in_use.require_unused(path.resolve())
+    if is_copy and not confirmed and (objection := read_provenance(path).objection_to(read_provenance(source))):
+        raise NeedsConfirmation(f"{path} {objection}")
     if mark == marks.scrubbed and not scrubs and not confirmed:
         raise NeedsConfirmation(f"{path} {WAS_SCRUBBED}")
     if is_copy or confirmed:
@@ -52,18 +56,20 @@ def check_destination(path: Path, source: Path, *, is_live: bool, scrubs: bool, 
     raise NeedsConfirmation(f"{path} has data, {NOT_COPIED}")
 
 
-def copy(request: CopyRequest, path: Path, scratch: Path | None) -> None:
+def copy(request: CopyRequest, path: Path, scratch: Path | None) -> ScrubCheck | None:
     """Raises MatriarchError, leaving the destination as it was."""
     assert request.backup.body.sqlite is not None
     path = path.resolve()
     source = Path(request.backup.body.sqlite.path)
     marks = _marks(path)
     scrubs = request.scrub is not None
+    check = None
+    provenance = read_provenance(path).refreshed_from(read_provenance(source))
     with staging_file(path) as (staged, file):
         if request.scrub is None:
             download(request.store, request.backup, file, request.tracker, request.stop)
         else:
-            _write_scrubbed(request, staged, file.fileno(), scratch)
+            check = _write_scrubbed(request, staged, file.fileno(), scratch)
         application_id = os.pread(file.fileno(), 4, _APPLICATION_ID)
         if application_id in marks and source == path:  # a backup of this very copy
             raise source_error(str(path))
@@ -74,6 +80,11 @@ def copy(request: CopyRequest, path: Path, scratch: Path | None) -> None:
         request.stop.check()
         check_destination(path, source, is_live=False, scrubs=scrubs, confirmed=request.confirmed)
         replace_database(path, staged, keep_old=False)
+    try:
+        write_provenance(path, provenance)
+    except OSError as error:
+        request.tracker.warnings.append(f"The source of the copy could not be recorded: {error.strerror}.")
+    return check
 
 
 class _Marks(NamedTuple):
@@ -86,7 +97,7 @@ def _marks(path: Path) -> _Marks:
     return _Marks(number.to_bytes(4), (number ^ 2).to_bytes(4))
 
 
-def _write_scrubbed(request: CopyRequest, staged: Path, descriptor: int, folder: Path | None) -> None:
+def _write_scrubbed(request: CopyRequest, staged: Path, descriptor: int, folder: Path | None) -> ScrubCheck:
     assert request.scrub is not None
     with scratch_database(folder) as scratch:
         download(request.store, request.backup, scratch.file, request.tracker, request.stop)
@@ -95,7 +106,8 @@ def _write_scrubbed(request: CopyRequest, staged: Path, descriptor: int, folder:
         os.pwrite(scratch.file.fileno(), _ROLLBACK_JOURNAL, _JOURNAL_FORMAT)
         database.interrupt_on(scratch.writer, request.stop)
         check_counts(scratch.writer, request.backup)
-        request.tracker.step("Scrubbing")
-        request.tracker.warnings += scrub(scratch.writer, request.scrub)
+        check = scrub(scratch.writer, request.scrub, request.scrub_policy, request.tracker)
+        request.tracker.step("Rewriting")
         scratch.writer.execute("VACUUM INTO ?", (str(staged),))
     os.pwrite(descriptor, journal_format, _JOURNAL_FORMAT)
+    return check

@@ -7,7 +7,18 @@ import re
 
 import apsw
 
-from matriarch.copies.script import ScrubScript, appended_tables, log_warnings, only_derives_values
+from matriarch.common.progress import ProgressTracker
+from matriarch.copies.script import (
+    ScrubScript,
+    appended_tables,
+    log_warnings,
+    only_derives_values,
+    without_comments,
+    words_in,
+)
+from matriarch.copies.verification.search import Search
+from matriarch.copies.verification.sqlite import search_tables, take_sample
+from matriarch.copies.verification.verdict import DisabledTrigger, Evidence, ScrubCheck, ScrubPolicy
 from matriarch.postgres.sql import quote
 from matriarch.sql.sqlite.database import table_names
 
@@ -19,34 +30,30 @@ _BODY = re.compile(r"\bBEGIN\b", re.IGNORECASE)
 _NAMES_ONLY = re.compile(r"no such |near |.*constraint failed|table |cannot |wrong number|ambiguous |incomplete ")
 
 
-def scrub(connection: apsw.Connection, script: ScrubScript) -> list[str]:
-    """Return warnings. After an error, the database must be discarded."""
+def scrub(
+    connection: apsw.Connection, script: ScrubScript, policy: ScrubPolicy, tracker: ProgressTracker
+) -> ScrubCheck:
+    """Warnings go to the tracker. After an error, the database must be discarded."""
+    before = take_sample(connection, tracker)
+    tracker.step("Scrubbing")
     connection.execute("PRAGMA foreign_keys = ON; BEGIN; PRAGMA defer_foreign_keys = ON")
-    ordinary = {name.lower() for name in table_names(connection)}
-    triggers = [row for row in connection.execute(_SCHEMA, ("trigger",)) if not _must_fire(row[2], ordinary)]
+    ordinary = {name.lower(): name for name in table_names(connection)}
+    triggers = [row for row in connection.execute(_SCHEMA, ("trigger",)) if not _must_fire(row[2], set(ordinary))]
     for name, _, _ in triggers:
         connection.execute(f"DROP TRIGGER {quote(name)}")
     touched = _run(connection, script) | script.names()
 
     logs = set[str]()
-    for _, table, sql in triggers:
-        if table in touched and re.search(r"(?i)\b(UPDATE|DELETE)\b", _BODY.split(sql)[0]):
-            logs |= appended_tables(sql)
-    logs -= {*script.names(), *(name for (name,) in connection.execute(_REFERENCED))}
-    tables = list(connection.execute(_SCHEMA, ("table",)))
-    emptied = [name for name, lower, sql in tables if lower in logs and not _CONTENTLESS.search(sql)]
-    for name in emptied:
-        connection.execute(f"DELETE FROM {quote(name)}")
-    warnings = log_warnings(emptied, [name for name in table_names(connection) if name.lower() not in touched])
+    disabled = []
+    for name, table, sql in triggers:
+        code = without_comments(sql, "sqlite")
+        disabled.append(DisabledTrigger(f"TRIGGER {name}", ordinary.get(table, table), words_in(code)))
+        if table in touched and re.search(r"(?i)\b(UPDATE|DELETE)\b", _BODY.split(code)[0]):
+            logs |= appended_tables(code)
+    emptied = _empty_logs(connection, logs - script.names())
+    tracker.warnings += log_warnings(emptied, [name for name in table_names(connection) if name.lower() not in touched])
+    tracker.warnings += _rebuild_indexes(connection)
 
-    for name, _, sql in tables:
-        if re.fullmatch("sqlite_stat[234]", name):  # These have samples of indexed values.
-            connection.execute(f"DELETE FROM {name}")
-        elif _FULL_TEXT.match(sql) and _CONTENTLESS.search(sql):
-            connection.execute(f"DROP TABLE {quote(name)}; {sql}")
-            warnings.append(f"The full-text index {name} was emptied, because it has no content to rebuild it from.")
-        elif _FULL_TEXT.match(sql):
-            connection.execute(f"INSERT INTO {quote(name)} ({quote(name)}) VALUES ('rebuild')")
     remaining = {name for (name,) in connection.execute("SELECT lower(name) FROM sqlite_schema")}
     for name, table, sql in triggers:
         if table in remaining and name.lower() not in script.names():
@@ -55,12 +62,42 @@ def scrub(connection: apsw.Connection, script: ScrubScript) -> list[str]:
         connection.execute("COMMIT")
     except apsw.ConstraintError as error:
         raise script.failure(str(error)) from None
+
+    search = Search(before, take_sample(connection, tracker, before.size))
+    search_tables(connection, tracker, search)
+    check, warnings = Evidence(search, script, disabled, logs).judge(policy)
+    tracker.warnings += warnings
+    return check
+
+
+def _empty_logs(connection: apsw.Connection, logs: set[str]) -> list[str]:
+    """Empty the logs that no foreign key refers to, and return their names."""
+    logs = logs - {name for (name,) in connection.execute(_REFERENCED)}
+    tables = connection.execute(_SCHEMA, ("table",))
+    emptied = [name for name, lower, sql in tables if lower in logs and not _CONTENTLESS.search(sql)]
+    for name in emptied:
+        connection.execute(f"DELETE FROM {quote(name)}")
+    return emptied
+
+
+def _rebuild_indexes(connection: apsw.Connection) -> list[str]:
+    """Remove old values from statistics and full-text indexes, and return warnings."""
+    warnings = []
+    tables = list(connection.execute(_SCHEMA, ("table",)))
+    for name, _, sql in tables:
+        if re.fullmatch("sqlite_stat[234]", name):  # These have samples of indexed values.
+            connection.execute(f"DELETE FROM {name}")
+        elif _FULL_TEXT.match(sql) and _CONTENTLESS.search(sql):
+            connection.execute(f"DROP TABLE {quote(name)}; {sql}")
+            warnings.append(f"The full-text index {name} was emptied, because it has no content to rebuild it from.")
+        elif _FULL_TEXT.match(sql):
+            connection.execute(f"INSERT INTO {quote(name)} ({quote(name)}) VALUES ('rebuild')")
     return warnings
 
 
 def _must_fire(trigger: str, ordinary_tables: set[str]) -> bool:
     """Return whether the trigger only maintains virtual tables or derived columns, or deletes dependent rows."""
-    body = _BODY.split(trigger, maxsplit=1)[-1]
+    body = _BODY.split(without_comments(trigger, "sqlite"), maxsplit=1)[-1]
     if appended := appended_tables(body):
         return appended.isdisjoint(ordinary_tables)
     return only_derives_values(re.sub(r"(?i)\b(WHERE|DELETE\s+FROM)\b[^;]*", "", body))

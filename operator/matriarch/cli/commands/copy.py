@@ -26,6 +26,8 @@ def copy(context: typer.Context, options: CopyOptions) -> None:
         usage("Give one source: NAME, --url, or a backup with --store or --backup.")
     if options.name is None:
         modes.refuse(context, modes.rejected("requires NAME, a cluster in Kubernetes.", "namespace"))
+    if options.scrub is None:
+        modes.refuse(context, modes.rejected("requires --scrub.", "strict_scrub", "allow_remaining"))
     if modes.is_sqlite(options.to):
         modes.refuse(context, modes.rejected("does not apply to SQLite: a file holds one database.", "database"))
     from matriarch.cli.copy import run

@@ -22,6 +22,13 @@ class CopyOptions(StoreOptions):
     scrub: Annotated[
         Path | None, typer.Option("--scrub", metavar="FILE", help="SQL to run before the copy becomes readable.")
     ] = None
+    strict_scrub: Annotated[
+        bool, typer.Option("--strict-scrub", help="Fail if a value that the scrub replaced is found in any column.")
+    ] = False
+    allow_remaining: Annotated[
+        list[str] | None,
+        typer.Option("--allow-remaining", metavar="TABLE.COLUMN", help="Accept replaced values in this column."),
+    ] = None
     database: Annotated[
         str | None, typer.Option("--database", "-d", help="The database to copy, if the source has several.")
     ] = None

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import AsyncIterator
-from dataclasses import asdict, dataclass, replace
+from dataclasses import asdict, dataclass, field, replace
 from pathlib import Path
 
 from matriarch.backup.postgresql.drill.server import temporary_folder
@@ -27,9 +27,10 @@ from matriarch.common.plural import counted
 from matriarch.common.progress import ProgressTracker
 from matriarch.common.reasons import Reason
 from matriarch.copies import postgresql, sqlite
-from matriarch.copies.postgresql_destination import DatabaseIdentity, read_identity
-from matriarch.copies.request import CopyRequest, NeedsConfirmation
+from matriarch.copies.postgresql_destination import read_provenance
+from matriarch.copies.request import CopyOutcome, CopyRequest, NeedsConfirmation
 from matriarch.copies.script import ScrubScript
+from matriarch.copies.verification.verdict import ScrubPolicy
 from matriarch.jobs.spec import BackupTask
 from matriarch.repository.crypto.keys import Kek
 from matriarch.repository.inventory import check_before_restore
@@ -45,8 +46,7 @@ from matriarch.sql.server import Server
 @dataclass(frozen=True, slots=True)
 class CopyResult:
     source: str
-    tables: int | None = None  # None in a dry run
-    rows: int | None = None  # before the scrub
+    outcome: CopyOutcome = field(default_factory=CopyOutcome)
 
 
 def copy(options: CopyOptions) -> None:
@@ -59,6 +59,7 @@ def copy(options: CopyOptions) -> None:
         else:
             terminal.confirm(printable(str(result)), yes=False)
         command.confirmed = True
+    outcome = result.outcome
     to = command.destination
     warnings = command.tracker.warnings
     where = str(to) if isinstance(to, Path) else f"{to.database} at {to.address}"
@@ -66,13 +67,15 @@ def copy(options: CopyOptions) -> None:
         text = f"Would copy {result.source} to {where}. Nothing was changed."
     else:
         scrubbed = f"then scrubbed with {options.scrub}" if options.scrub else "not scrubbed"
-        content = f"{counted(result.tables or 0, 'table')} with {counted(result.rows or 0, 'row')}"
+        content = f"{counted(outcome.tables or 0, 'table')} with {counted(outcome.rows or 0, 'row')}"
         text = f"Copied {result.source} to {where}: {content}, {scrubbed}."
+    if outcome.scrub_check:
+        text += f" {outcome.scrub_check.summary()}"
     terminal.warn(*warnings)
     if isinstance(to, Path) and not options.scrub:
         warn_unless_ignored(to)
     facts = {"destination": where, "scrubbed": bool(options.scrub), "dry_run": options.dry_run, "warnings": warnings}
-    terminal.show_result(asdict(result) | facts, printable(text), as_json=options.as_json)
+    terminal.show_result({"source": result.source} | asdict(outcome) | facts, printable(text), as_json=options.as_json)
 
 
 def _parse_destination(url: str) -> Path | Server:
@@ -144,8 +147,7 @@ class _CopyCommand:
                 to, Path(body.sqlite.path), is_live=False, scrubs=self._scrubs, confirmed=self.confirmed
             )
         else:
-            name = _choose_database(backup, self._options.database).name
-            source = DatabaseIdentity(body.origin.system_identifier, name)
+            source = postgresql.provenance_in(backup, _choose_database(backup, self._options.database))
             await postgresql.check_destination(
                 to, source, body.origin.major, scrubs=self._scrubs, confirmed=self.confirmed
             )
@@ -175,13 +177,14 @@ class _CopyCommand:
                 if (name := options.database or server.database) is None:
                     raise Refused("--url must end with the name of the database to copy.", reason=Reason.BAD_SPEC)
                 async with server.session(name, name=postgresql.SESSION_NAME) as session:
-                    source = await read_identity(session)
+                    source = await read_provenance(session)
+                    name = source.identity.name
                     major = session.get_server_version().major
                 await postgresql.check_destination(to, source, major, scrubs=self._scrubs, confirmed=self.confirmed)
-                label = f"{source.name} of {options.name}" if options.name else f"{source.name} at {server.address}"
+                label = f"{name} of {options.name}" if options.name else f"{name} at {server.address}"
                 if options.dry_run:
                     return CopyResult(label)
-                backup, _ = await transfer.back_up_server(server, BackupTask(databases=(source.name,)))
+                backup, _ = await transfer.back_up_server(server, BackupTask(databases=(name,)))
             return await self._load(label, transfer.store, backup)
 
     def _source_server(self) -> contextlib.AbstractAsyncContextManager[Server]:
@@ -202,12 +205,13 @@ class _CopyCommand:
             store=store,
             backup=backup,
             scrub=self._script,
+            scrub_policy=ScrubPolicy(self._options.strict_scrub, self._options.allow_remaining or ()),
             confirmed=self.confirmed,
             tracker=self.tracker,
             stop=self._stop,
         )
         if isinstance(to := self.destination, Server):
             database = _choose_database(backup, self._options.database)
-            return CopyResult(source, *await postgresql.copy(request, database, to))
-        await in_thread(lambda: sqlite.copy(request, to, self._options.scratch))
-        return CopyResult(source, backup.body.tables, backup.body.rows)
+            return CopyResult(source, await postgresql.copy(request, database, to))
+        check = await in_thread(lambda: sqlite.copy(request, to, self._options.scratch))
+        return CopyResult(source, CopyOutcome(backup.body.tables, backup.body.rows, check))

@@ -142,3 +142,26 @@ def test_only_an_unscrubbed_copy_warns_that_git_does_not_ignore_it(capsys):
     assert ".gitignore" not in capsys.readouterr().out
     matriarch("copy", "--url", "file:shop.db", "--to", f"file:{COPY}", "--yes")
     assert ".gitignore" in capsys.readouterr().out
+
+
+def test_strict_scrub_keeps_the_old_copy_unless_the_column_is_allowed():
+    copy()
+    sql("shop.db", "INSERT INTO admin_log VALUES ('Changed secret1')")
+    with pytest.raises(CommandError, match=r"admin_log\.message"):
+        copy("--strict-scrub")
+    assert traces() == []
+    result = copy("--strict-scrub", "--allow-remaining", "admin_log.message")
+    assert result["scrub_check"]["remaining_in"] == ["admin_log.message"]
+
+
+@pytest.mark.parametrize("has_attributes", [True, False])
+def test_swapped_arguments_need_a_confirmation(monkeypatch, has_attributes):
+    if not has_attributes:
+        monkeypatch.delattr("os.setxattr", raising=False)
+    matriarch("copy", "--url", "file:shop.db", "--to", "file:prod.db")
+    matriarch("copy", "--url", "file:prod.db", "--to", "file:dev.db")
+    sql("prod.db", "CREATE TABLE orders AS SELECT 500")
+    with pytest.raises(CommandError, match="its own copy"):
+        matriarch("copy", "--url", "file:dev.db", "--to", "file:prod.db")
+    matriarch("copy", "--url", "file:prod.db", "--to", "file:dev.db")
+    assert sql("dev.db", "SELECT * FROM orders") == [500]

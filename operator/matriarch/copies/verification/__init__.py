@@ -1,0 +1,1 @@
+"""Search a scrubbed copy for a sample of the values that its script replaced."""

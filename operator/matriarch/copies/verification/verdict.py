@@ -1,0 +1,140 @@
+"""Decide whether the values that remain after a scrub fail the copy. Pure. Messages name columns, never values.
+
+The copy disables triggers, so it must not succeed where one of them might have cleaned up. Other duplicates are the
+script's responsibility, and give a warning.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Collection, Sequence
+from dataclasses import dataclass, field
+
+from matriarch.common.errors import Refused
+from matriarch.common.plural import counted
+from matriarch.common.reasons import Reason
+from matriarch.copies.script import ScrubScript, looks_like_log
+from matriarch.copies.verification.search import ColumnName, Search
+
+
+@dataclass(frozen=True, slots=True)
+class ScrubPolicy:
+    is_strict: bool = False
+    allowed_columns: Collection[str] = ()
+
+
+@dataclass(frozen=True, slots=True)
+class DisabledTrigger:
+    name: str  # with its kind, since it may be a rule
+    table: str  # a label
+    words: Collection[str]  # of its body and arguments
+
+
+@dataclass(frozen=True, slots=True)
+class ScrubCheck:
+    sampled_values: int
+    remaining_in: tuple[str, ...]
+
+    def summary(self) -> str:
+        if not self.sampled_values:
+            result = "The script replaced no distinctive value of the sample, so there was nothing to search for."
+        else:
+            found = f"some in {counted(len(self.remaining_in), 'column')}" if self.remaining_in else "none"
+            result = f"A search for a sample of {counted(self.sampled_values, 'replaced value')} found {found}."
+        return f"{result} A sample cannot prove that no personal data remains."
+
+
+@dataclass(slots=True)
+class _Remainder:
+    origins: set[ColumnName] = field(default_factory=set)
+    triggers: set[str] = field(default_factory=set)
+
+    def describe(self, column: ColumnName) -> str:
+        # A value from another column of the same table is the likeliest explanation.
+        origin = min(self.origins, key=lambda each: (each.table != column.table, each))
+        disabled = f"; disabled: {', '.join(sorted(self.triggers))}" if self.triggers else ""
+        return f"{column} (from {origin}{disabled})"
+
+
+@dataclass(frozen=True, slots=True)
+class Evidence:
+    search: Search
+    script: ScrubScript
+    triggers: Sequence[DisabledTrigger]
+    logs: Collection[str]  # the names of the tables to which triggers append, in lower case
+
+    def judge(self, policy: ScrubPolicy) -> tuple[ScrubCheck, list[str]]:
+        """Return the result and its warnings. Raises Refused (VerificationFailed)."""
+        count, remainders = self._remainders()
+        check = ScrubCheck(count, tuple(sorted(map(str, remainders))))
+        allowed = {*policy.allowed_columns, *(name.removeprefix("public.") for name in policy.allowed_columns)}
+        reported = sorted(column for column in remainders if str(column) not in allowed)
+        if not reported:
+            return check, []
+        columns = ", ".join(remainders[column].describe(column) for column in reported)
+        problem = (
+            f"Values that {self.script.file} replaced remain in {columns}. Scrub these columns in the script too, or "
+            "accept one with --allow-remaining TABLE.COLUMN."
+        )
+        if policy.is_strict or any(remainders[column].triggers for column in reported):
+            raise Refused(
+                f"{problem} A sample cannot prove that the other columns are clean. The destination is unchanged.",
+                reason=Reason.VERIFICATION_FAILED,
+            )
+        return check, [f"{problem} With --strict-scrub, this fails the copy."]
+
+    def _remainders(self) -> tuple[int, dict[ColumnName, _Remainder]]:
+        """Return the number of values that count, and what each column still has of them."""
+        removed = list(self.search.removed())
+        origins = {origin for origin, _, _ in removed}
+        rewritten = set(filter(self._was_rewritten, origins))
+        scrubbed = set(filter(self._is_named, rewritten))
+        values = set()
+        is_certain: defaultdict[tuple[ColumnName, ColumnName], bool] = defaultdict(bool)
+        for origin, value, places in removed:
+            if origin in rewritten:
+                # The script may spare a row on purpose in one column, and replace the same value in another.
+                is_personal = not value.is_plain_word and scrubbed.isdisjoint(places - {origin})
+            elif value.is_whole_field and not self._was_duplicate(origin, places, rewritten):
+                is_personal = value.address is not None
+            else:
+                continue
+            values.add(value)
+            for place in places:
+                is_certain[origin, place] |= is_personal and not self._may_be_same_column(origin, place)
+
+        remainders: defaultdict[ColumnName, _Remainder] = defaultdict(_Remainder)
+        for (origin, place), certain in is_certain.items():
+            remainders[place].origins.add(origin)
+            for trigger in self._triggers_for(place) if certain else ():
+                if origin in rewritten or trigger.table == origin.table:
+                    remainders[place].triggers.add(f"{trigger.name} on {trigger.table}")
+        return len(values), remainders
+
+    def _was_rewritten(self, origin: ColumnName) -> bool:
+        """Return False if the column may have lost its values only because rows were deleted."""
+        before = self.search.before
+        lost_rows = self.search.after.row_counts.get(origin.table, 0) < before.row_counts[origin.table]
+        return not lost_rows or self._is_named(origin)
+
+    def _is_named(self, origin: ColumnName) -> bool:
+        return self.script.may_rewrite(self.search.before.tables[origin.table].name, origin.column)
+
+    def _was_duplicate(self, origin: ColumnName, places: set[ColumnName], rewritten: set[ColumnName]) -> bool:
+        """Return whether a deleted row only repeated a value that is meant to stay, as an order repeats a product."""
+        table = self.search.before.tables[origin.table]
+        if table.name in self.logs or looks_like_log(table.name):
+            return True
+        return any(place in rewritten or place.table in table.parents for place in places)
+
+    def _may_be_same_column(self, origin: ColumnName, place: ColumnName) -> bool:
+        before = self.search.before.values
+        after = self.search.after.values
+        is_renamed = origin not in after and place in after and place not in before
+        return origin == place or is_renamed
+
+    def _triggers_for(self, place: ColumnName) -> list[DisabledTrigger]:
+        table = self.search.after.tables.get(place.table)
+        if table is None:  # a materialized view
+            return []
+        return [each for each in self.triggers if each.table == table.label or table.name in each.words]

@@ -1,0 +1,102 @@
+"""What the search after a scrub finds, and what it lets pass. The rules are the same on both engines."""
+
+import contextlib
+
+import apsw
+import pytest
+
+from matriarch.common.errors import Refused
+from matriarch.common.progress import ProgressTracker
+from matriarch.copies.script import ScrubScript
+from matriarch.copies.sqlite_scrub import scrub
+from matriarch.copies.verification.values import ValueIndex, distinctive_values
+from matriarch.copies.verification.verdict import ScrubPolicy
+
+PEOPLE = """
+CREATE TABLE person (id TEXT PRIMARY KEY, email, lookup);
+INSERT INTO person (id, email) VALUES ('key00001', 'Ann@real.example'), ('key00002', 'staff@shop.example');
+CREATE TRIGGER guard BEFORE UPDATE ON person BEGIN SELECT RAISE(ABORT, 'read-only') WHERE new.id <> old.id; END;
+"""
+SCRUB = "UPDATE person SET email = 'hidden' WHERE email NOT LIKE 'staff@%';"
+DUPLICATE = "CREATE TABLE mail AS SELECT email FROM person;"
+
+
+def check(schema, script=SCRUB, **policy):
+    with contextlib.closing(apsw.Connection(":memory:")) as connection:
+        connection.execute(schema)
+        parsed = ScrubScript.parse("scrub.sql", script, "sqlite")
+        return scrub(connection, parsed, ScrubPolicy(**policy), ProgressTracker())
+
+
+@pytest.mark.parametrize(
+    ("field", "text", "is_found"),
+    [
+        ("ann@real.example", "Ask “ANN@Real.Example”.", True),
+        ("ann@real.example", "/unsubscribe?to=ann%40real.example", True),
+        ("ann@real.example", r'{"body": "Hello\nann@real.example"}', True),
+        ("ann@real.example", "連絡先はann@real.exampleです", True),
+        ("ann@real.example", "joann@real.example mary.ann@real.example", False),
+        ("Please write to ann@real.example today", "ann@real.example", True),
+        ('{"full_name": "Jane Doe", "cut', "/people/jane-doe", True),
+        ('{"full_name": "Jane Doe"}', "full_name", False),
+        (r'["Jane Doe \ud83d\ude00"]', "Jane Doe", True),
+        ("(555) 010-9999", "5550109999", True),
+        ("山田太郎", "こんにちは山田太郎さん", True),
+        ("Jane Doe", "Jane Doerr", False),
+        ("active", "active", False),
+        ("2026-03-01 10:00:00", "2026-03-01 10:00:00", False),
+        ("_@_._", "_@_._", False),
+    ],
+)
+def test_value_is_found_in_other_text(field, text, is_found):
+    assert any(ValueIndex(distinctive_values(field)).find(text)) == is_found
+
+
+@pytest.mark.parametrize(
+    ("schema", "script", "remaining"),
+    [
+        (DUPLICATE, SCRUB, ["mail.email"]),
+        ("", DUPLICATE + SCRUB, ["mail.email"]),
+        (DUPLICATE, "DELETE FROM person", ["mail.email"]),
+        (DUPLICATE, "ALTER TABLE person DROP email", ["mail.email"]),
+        (DUPLICATE, SCRUB + "UPDATE mail SET email = NULL", ["person.email"]),
+        ("", "UPDATE person SET email = email || '.invalid'", ["person.email"]),
+        ("CREATE VIRTUAL TABLE f USING fts5(body); INSERT INTO f SELECT email FROM person", SCRUB, ["f.body"]),
+        ("CREATE TABLE raw AS SELECT x'ff' || email AS body FROM person", SCRUB, ["raw.body"]),
+        ("UPDATE person SET lookup = 'staff@shop.example'", SCRUB, []),
+        (DUPLICATE, SCRUB + "DELETE FROM mail", []),
+        ("CREATE TABLE audit_log AS SELECT id FROM person", "DELETE FROM audit_log", []),
+        ("CREATE TABLE t (by REFERENCES person); INSERT INTO t VALUES ('key00001')", "UPDATE t SET by = NULL", []),
+    ],
+)
+def test_other_duplicates_do_not_fail_the_copy(schema, script, remaining):
+    assert list(check(PEOPLE + schema, script).remaining_in) == remaining
+
+
+@pytest.mark.parametrize("encoding", ["UTF-8", "UTF-16be"])
+def test_value_in_a_table_with_a_disabled_trigger_fails_unless_allowed(encoding):
+    schema = f"PRAGMA encoding = '{encoding}'; {PEOPLE} UPDATE person SET lookup = lower(email)"
+    with pytest.raises(Refused, match=r"person\.lookup.*guard") as failure:
+        check(schema)
+    assert "real.example" not in str(failure.value)
+    assert check(schema, allowed_columns=["person.lookup"]).remaining_in == ("person.lookup",)
+
+
+def test_value_in_a_table_that_a_disabled_trigger_names_fails():
+    trigger = """CREATE TRIGGER sync AFTER UPDATE ON person
+                 BEGIN INSERT INTO "Mail" VALUES (new.email) ON CONFLICT DO UPDATE SET email = new.email; END"""
+    with pytest.raises(Refused, match=r"mail\.email.*sync"):
+        check(PEOPLE + DUPLICATE + trigger)
+
+
+@pytest.mark.parametrize("rows", [3000, 12000])
+def test_sample_is_bounded_and_covers_sparse_columns(rows):
+    schema = f"""
+        CREATE TABLE person AS WITH RECURSIVE n (id) AS (SELECT 1 UNION ALL SELECT id + 1 FROM n LIMIT {rows})
+        SELECT id, id || '@real.example' AS email, iif(id = 2998, '555-010-9999', NULL) AS phone FROM n;
+        CREATE TABLE kept AS SELECT email FROM person WHERE id % 2 = 1;
+        CREATE TABLE call AS SELECT '555-010-9999' AS number;
+    """
+    result = check(schema, "DELETE FROM person WHERE id % 2 = 0")
+    assert result.remaining_in == ("call.number",)
+    assert 450 < result.sampled_values < 550
