@@ -25,6 +25,7 @@ from dev.clients.kubectl import Kubectl
 from dev.clusters import existing
 from dev.clusters.install import CHART, NAMESPACE, RELEASE
 from dev.containers import images
+from dev.containers.images import Recipe
 from dev.host import PROJECT, DevError, need_tools, run, say
 from dev.machine.privileges import is_privileged
 from dev.publishing import release_images
@@ -51,7 +52,7 @@ class Release:
     def reference(self, name: str) -> str:
         return f"{self.registry}/{name}:{self.version}"
 
-    def recipe(self, name: str) -> images.Recipe:
+    def recipe(self, name: str) -> Recipe:
         if name == "cli" and POSTGRES_IMAGES["18"] not in self.images:
             return images.command_recipe("17")
         return release_images.RECIPES[name]
