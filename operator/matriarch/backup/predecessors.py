@@ -13,7 +13,8 @@ from collections.abc import Iterator
 from dataclasses import dataclass, replace
 
 from matriarch.backup.postgresql.wal_archive.idle_record import find_idle_record
-from matriarch.backup.postgresql.wal_archive.restorable import base_of, read_archive
+from matriarch.backup.postgresql.wal_archive.listing import ArchivedFile, read_listing
+from matriarch.backup.postgresql.wal_archive.restorable import base_of, end_of, read_archive
 from matriarch.common.errors import Corrupt, Refused
 from matriarch.common.jsonclass import decode, encode
 from matriarch.common.reasons import Reason
@@ -24,10 +25,11 @@ from matriarch.jobs.predecessor_spec import PredecessorTask
 from matriarch.jobs.result import Result
 from matriarch.jobs.runner import Job, reason_of
 from matriarch.postgres.lsn import SEGMENT_SIZE, parse_lsn, segment_start
-from matriarch.repository.catalog import Catalog, read_catalog
-from matriarch.repository.failed_checks import read_failures
-from matriarch.repository.folders import FolderSummary, folders_of_name
+from matriarch.postgres.timeline import WalPosition
+from matriarch.repository.folders import folders_of_name, summarize
+from matriarch.repository.inventory import Inspector, StoredBackup
 from matriarch.repository.manifest import Manifest
+from matriarch.repository.manifest_index import NEIGHBORS, ManifestIndex
 from matriarch.repository.manifest_reader import open_trusted, require_engine
 from matriarch.repository.names import parse_timestamp, timestamp
 from matriarch.repository.ownership import OWNER
@@ -46,16 +48,15 @@ _MAX_PROBLEM = 350
 @dataclass(frozen=True, slots=True)
 class _Contents:
     folder: Folder
-    summary: FolderSummary
     store: Store
-    catalog: Catalog
+    index: ManifestIndex
 
 
 def run(job: Job, task: PredecessorTask) -> Result:
     job.store.check()
     cluster = job.spec.cluster
-    summaries = folders_of_name(job.store, cluster.namespace, cluster.name)
-    contents = {name: _read_folder(job, name, summary) for name, summary in summaries.items()}
+    names = folders_of_name(job.store, cluster.namespace, cluster.name)
+    contents = {name: _read_folder(job, name) for name in names}
     folders = [c.folder for c in contents.values() if cluster.uid not in c.folder.cluster_uids]
     own = contents.get(f"{cluster.namespace}/{cluster.name}-{cluster.system_identifier}")
     if own is not None and own.folder.cluster_uids - {cluster.uid}:
@@ -95,34 +96,73 @@ def _read_records(job: Job) -> Iterator[Succession]:
             log.warning("ignoring the damaged succession record %s", entry.key)
 
 
-def _read_folder(job: Job, name: str, summary: FolderSummary) -> _Contents:
+def _read_folder(job: Job, name: str) -> _Contents:
     store = open_store(job.spec.required_store.below(name), job.stop)
-    catalog = read_catalog(store)
-    uids = {manifest.body.origin.cluster_uid for manifest in catalog.manifests}
+    index = ManifestIndex(store)
+    recent = index.recent()
+    uids = _cluster_uids(index, index.keys) | {manifest.body.origin.cluster_uid for manifest in recent}
     with contextlib.suppress(ValueError, KeyError, TypeError, RecursionError):
         uids.add(json.loads(store.get(OWNER) or b"")["cluster"]["uid"])
+    segment = _last_segment(store, recent)
     # Retention and key rotation also write to a folder, so only backups and WAL show when its cluster last ran.
-    writes = [
-        summary.last_segment_at,
-        summary.idle_record_at,
-        *(parse_timestamp(manifest.body.finished) for manifest in catalog.manifests),
-    ]
+    writes = [parse_timestamp(manifest.body.finished) for manifest in recent]
+    writes += [entry.modified for entry in store.list("idle")]
+    if segment is not None:
+        writes.append(segment.modified)
+    if recent:
+        first_write = min(writes)  # It matters only for a folder without a backup.
+    else:
+        summary = summarize(job.store, [name])[name]
+        first_write = summary.first_write
+        writes = writes or [summary.last_write]
     folder = Folder(
         name=name,
         cluster_uids=frozenset(filter(None, uids)),
-        has_backup=summary.backups > 0,
-        position=Position(manifest=summary.last_manifest, wal=summary.last_segment),
-        first_write=summary.first_write,
-        last_write=max(filter(None, writes), default=summary.last_write),
+        has_backup=bool(index.keys),
+        position=Position(manifest=max(index.keys, default=""), wal=segment.name.text if segment else ""),
+        first_write=first_write,
+        last_write=max(writes),
     )
-    return _Contents(folder, summary, store, catalog)
+    return _Contents(folder, store, index)
+
+
+def _cluster_uids(index: ManifestIndex, keys: list[str]) -> set[str | None]:
+    """Find by bisection which clusters made these backups. A UID never returns once its cluster was recreated."""
+    ends = [manifest.body.origin.cluster_uid for manifest in index.read(keys[:1] + keys[-1:])]
+    if len(keys) <= 2 or (len(ends) == 2 and ends[0] == ends[1]):
+        return set(ends)
+    middle = len(keys) // 2
+    return _cluster_uids(index, keys[: middle + 1]) | _cluster_uids(index, keys[middle:])
+
+
+def _last_segment(store: Store, recent: list[Manifest]) -> ArchivedFile | None:
+    for manifest in recent:
+        end = end_of(manifest.body)
+        # An idle cluster has not archived the segment in which the backup ended.
+        if segment := read_listing(store, WalPosition(end.timeline, end.lsn - SEGMENT_SIZE)).last_segment:
+            return segment
+    return read_listing(store).last_segment
+
+
+def _newest_backups(contents: _Contents) -> Iterator[StoredBackup]:
+    """Inspect the backups of each kind, newest first, until one is good. `_require_usable` checks the key."""
+    inspector = Inspector(contents.store, contents.index)
+    preferred = "physical" if any(contents.store.list("physical")) else "logical"
+    good_kinds = set[str]()
+    for count, manifest in enumerate(contents.index.walk(), 1):
+        if manifest.body.kind not in good_kinds:
+            yield (backup := inspector.inspect(manifest))
+            if backup.is_good:
+                good_kinds.add(manifest.body.kind)
+        if preferred in good_kinds and count >= NEIGHBORS:
+            return
 
 
 def _describe(job: Job, task: PredecessorTask, contents: _Contents) -> Candidate:
     candidate = Candidate(folder=contents.folder.name, until=timestamp(contents.folder.last_write))
-    failures = read_failures(contents.store, contents.catalog)
-    bad = [m for m in contents.catalog.manifests if m.body.suspect or m.body.id in failures]
-    good = [m for m in contents.catalog.manifests if not m.body.suspect and m.body.id not in failures]
+    backups = list(_newest_backups(contents))
+    bad = [backup.manifest for backup in backups if not backup.is_good]
+    good = [backup.manifest for backup in backups if backup.is_good]
     if (manifest := _latest_backup(job, contents, good)) is None:
         return replace(candidate, lost_until=candidate.until if bad else "")
     body = manifest.body
@@ -145,12 +185,12 @@ def _without_bad_backups(
     """Pin the chosen backup, and report the writes that only the bad ones have."""
     until = _data_time(chosen)
     later = [m for m in bad if _data_end(m).lsn > _data_end(chosen).lsn]
-    preferred = _latest_backup(job, contents, list(contents.catalog.manifests))
+    preferred = _latest_backup(job, contents, [*bad, chosen])
     if chosen.body.physical is None and preferred is not None and preferred.body.physical is not None:
         # The archived WAL has later writes, but no good base backup.
         return replace(candidate, backup=chosen.body.id, lost_until=timestamp(contents.folder.last_write))
     if chosen.body.physical is not None:
-        archive = read_archive(contents.store, job.keys, int(chosen.body.origin.system_identifier))
+        archive = read_archive(contents.store, job.keys, int(chosen.body.origin.system_identifier), end_of(chosen.body))
         if isinstance(way := route(base_of(chosen.body), archive, LATEST, torn=True), Route):
             later = [m for m in later if not way.holds(_data_end(m), archive) and not _ended_while_idle(m, way.idle)]
             until = max(until, timestamp(way.until))
@@ -164,10 +204,8 @@ def _data_time(manifest: Manifest) -> str:
 
 
 def _data_end(manifest: Manifest) -> Written:
-    body = manifest.body
-    if body.physical is None:
-        return Written(body.origin.timeline, parse_lsn(body.snapshot_lsn))
-    return Written(body.physical.timeline, parse_lsn(body.physical.stop_lsn))
+    end = end_of(manifest.body)
+    return Written(end.timeline, end.lsn)
 
 
 def _ended_while_idle(manifest: Manifest, idle: IdleRecord | None) -> bool:
@@ -180,7 +218,7 @@ def _latest_backup(job: Job, contents: _Contents, good: list[Manifest]) -> Manif
     physical, logical = (next((m for m in good if m.body.kind == kind), None) for kind in ("physical", "logical"))
     if physical is None or physical.body.physical is None or logical is None:
         return physical or logical
-    segment = contents.summary.last_segment
+    segment = contents.folder.position.wal
     reach = max(parse_lsn(physical.body.physical.stop_lsn), segment_start(segment) + SEGMENT_SIZE if segment else 0)
     end = _data_end(logical)
     if end.lsn <= reach:
@@ -190,7 +228,7 @@ def _latest_backup(job: Job, contents: _Contents, good: list[Manifest]) -> Manif
 
 
 def _require_usable(job: Job, task: PredecessorTask, contents: _Contents, manifest: Manifest) -> None:
-    for broken in contents.catalog.broken:
+    for broken in contents.index.broken:
         if broken.key > manifest.key:  # it may describe later data
             raise broken.error
     try:

@@ -73,4 +73,5 @@ class Reason(enum.StrEnum):
     # Drills only.
     EMPTY_BACKUP = "EmptyBackup"  # the backup restores, but contains no user data
     QUERY_FAILED = "QueryFailed"  # one of the user's check queries failed
+    OUT_OF_MEMORY = "OutOfMemory"
     TIMED_OUT = "TimedOut"

@@ -132,6 +132,7 @@ KINDS = (
         handler="matriarch.backup.postgresql.recovery.job_handlers:check_recovery",
         entry_point="matriarch.recovery.job",
         label="verify",
+        memory="1Gi",  # It makes the same plan as the recovery, with the file maps of the whole chain.
         reports_progress=True,
     ),
     JobKind(
@@ -240,7 +241,7 @@ KINDS = (
         entry_point="matriarch.archive.tend",
         label="tend",
         store="delete",
-        memory="1Gi",  # the archive's listing takes about half a KiB per file: enough for over a million files
+        memory="1Gi",  # all manifests; an image before 0.6 also needs about 1 KiB per archived file
     ),
     JobKind(
         task="maintain",

@@ -33,23 +33,17 @@ class FolderSummary:
     last_write: datetime
     stored_bytes: int = 0
     backups: int = 0
-    last_manifest: str = ""
     last_segment: str = ""
-    last_segment_at: datetime | None = None
-    idle_record_at: datetime | None = None
 
     def add(self, key: str, entry: Entry) -> None:
         """Count an object. `key` is relative to the folder."""
-        self.first_write, self.last_write = min(self.first_write, entry.modified), max(self.last_write, entry.modified)
+        self.first_write = min(self.first_write, entry.modified)
+        self.last_write = max(self.last_write, entry.modified)
         self.stored_bytes += entry.size
         if key.startswith("manifests/"):
             self.backups += 1
-            self.last_manifest = max(self.last_manifest, key)
-        elif key.startswith("idle/"):
-            self.idle_record_at = entry.modified
         elif (segment := _SEGMENT.fullmatch(key)) and segment[1] > self.last_segment:
             self.last_segment = segment[1]
-            self.last_segment_at = entry.modified
 
 
 def skim(store: Store) -> Iterator[Entry]:
@@ -70,21 +64,18 @@ def summarize(store: Store, folders: list[str]) -> dict[str, FolderSummary]:
     return _collect((folder, entry) for folder in folders for entry in store.list(folder))
 
 
-def folders_of_name(store: Store, namespace: str, cluster: str) -> dict[str, FolderSummary]:
-    """Summarize the folders of all clusters that had this name, without listing the rest of the bucket."""
+def folders_of_name(store: Store, namespace: str, cluster: str) -> Iterator[str]:
+    """Yield the folders of all clusters that had this name, with one request for each."""
     prefix = f"{namespace}/{cluster}-"
     pattern = re.compile(rf"{re.escape(prefix)}[0-9]{{1,20}}")
-
-    def entries() -> Iterator[tuple[str, Entry]]:
-        for entry in store.list(namespace, after=prefix):
-            if len(parts := entry.key.split("/", 2)) < 3:
-                continue
-            if (folder := "/".join(parts[:2])) > f"{prefix}:":  # a colon sorts after every digit
-                return
-            if pattern.fullmatch(folder):
-                yield folder, entry
-
-    return _collect(entries())
+    after = prefix
+    # A colon sorts after every digit, and a tilde after every name in a folder.
+    while (entry := next(store.list(namespace, after=after), None)) and entry.key < f"{prefix}:":
+        folder = "/".join(entry.key.split("/")[:2])
+        is_new = entry.key != folder and not after.startswith(f"{folder}/")
+        if is_new and pattern.fullmatch(folder):
+            yield folder
+        after = max(entry.key, f"{folder}/~") if is_new else entry.key
 
 
 def _collect(entries: Iterator[tuple[str, Entry]]) -> dict[str, FolderSummary]:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Callable, Iterable
+from collections.abc import Callable
 from itertools import pairwise
 
 from matriarch.common.workers import map_ahead
@@ -16,9 +16,9 @@ from matriarch.repository.stores.base import PARALLEL_REQUESTS, Store
 
 
 def find_losses(
-    store: Store, known: Catalog, expected: ExpectedStore, segments: Iterable[str] | None = None
+    store: Store, known: Catalog, expected: ExpectedStore, has_segment: Callable[[str], bool] | None = None
 ) -> tuple[str, ...]:
-    """Return one message per loss. `segments` has the expected WAL file if it is stored; None skips that check."""
+    """Return one message per loss. Without `has_segment`, the WAL archive is not checked."""
     # An unreadable manifest is damaged, not lost, and says nothing about others. It already blocks deletion.
     damaged = {b.id for b in known.broken}
     head = expected.head
@@ -33,7 +33,7 @@ def find_losses(
         owned=store.get(ownership.OWNER) is not None,
         there=there,
         buried=_read_tombstones(store, there, wanted),
-        wal=None if segments is None else frozenset(segments),
+        wal=None if has_segment is None else frozenset(filter(has_segment, [expected.wal or ""])),
     )
     return integrity.what_is_lost(wanted, holdings)
 

@@ -7,7 +7,7 @@ No data is read. Changed bytes are known only once a verification, a drill or a 
 from __future__ import annotations
 
 import logging
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from enum import StrEnum
 
@@ -121,13 +121,17 @@ class Inspector:
     def first_good(self, manifests: Iterable[Manifest]) -> Manifest | None:
         return next((manifest for manifest in manifests if self.inspect(manifest).is_good), None)
 
+    def inspect_many(self, manifests: Sequence[Manifest]) -> Iterator[StoredBackup]:
+        """Like `inspect`, with parallel requests."""
+        for _ in map_ahead(self._inspect_link, manifests, PARALLEL_REQUESTS):
+            pass
+        return map(self.inspect, manifests)
+
     def inspect_all(self, known: Catalog, authentic: Mapping[str, bool | None]) -> Iterator[StoredBackup]:
         """Inspect a whole catalog with fewer requests. `authentic` has the known results of `is_authentic`."""
         self._authentic = authentic
         self._complete = catalog.complete_backups(self._store, known) if known.manifests else set()
-        for _ in map_ahead(self._inspect_link, known.manifests, PARALLEL_REQUESTS):
-            pass
-        return map(self.inspect, known.manifests)
+        return self.inspect_many(known.manifests)
 
     def _inspect_link(self, manifest: Manifest) -> StoredBackup:
         """Inspect a backup without its ancestors."""

@@ -67,10 +67,11 @@ class ManifestIndex:
         """Download manifests in parallel. Broken ones, and those deleted since the listing, are left out."""
         keys = list(keys)
         new = [key for key in keys if key not in self._read]
-        self._read.update(zip(new, map_ahead(self._download, new, self._workers), strict=True))
+        self._read.update(zip(new, map_ahead(self.download, new, self._workers), strict=True))
         return [manifest for key in keys if (manifest := self._read[key]) is not None]
 
-    def _download(self, key: str) -> Manifest | None:
+    def download(self, key: str) -> Manifest | None:
+        """Read one manifest without keeping it."""
         try:
             if (raw := self._store.get(key)) is None:
                 return None

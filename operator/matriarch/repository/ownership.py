@@ -18,6 +18,7 @@ from matriarch.common.errors import Corrupt, Refused
 from matriarch.common.reasons import Reason
 from matriarch.repository.catalog import marker_key
 from matriarch.repository.crypto.format import canonical
+from matriarch.repository.folders import skim
 from matriarch.repository.spec import ClusterIdentity
 from matriarch.repository.stores.base import ObjectExists, Store
 
@@ -38,7 +39,7 @@ class FolderOwner:
 
 def folders(store: Store) -> list[str]:
     """Return up to 50 subfolders that have an owner file, to suggest to a user who named their parent."""
-    found = {e.key.removesuffix(f"/{OWNER}") for e in store.list("") if e.key.endswith(f"/{OWNER}")}
+    found = {e.key.removesuffix(f"/{OWNER}") for e in skim(store) if e.key.endswith(f"/{OWNER}")}
     return sorted(found)[:50]
 
 
@@ -47,7 +48,7 @@ _OF_A_CLUSTER = re.compile(r"(?:(.+)/)?(?:owner\.json|manifests/\d{10}-[^/]+\.js
 
 def clusters(store: Store) -> list[str]:
     """Return every cluster folder, including any that has data but no owner file. The root is the empty string."""
-    found = (_OF_A_CLUSTER.fullmatch(e.key) for e in store.list(""))
+    found = (_OF_A_CLUSTER.fullmatch(e.key) for e in skim(store))
     return sorted({match[1] or "" for match in found if match is not None})
 
 

@@ -24,9 +24,10 @@ from matriarch.backup.postgresql.drill.recovered import (
 )
 from matriarch.backup.postgresql.drill.server import TemporaryServer
 from matriarch.backup.postgresql.recovery import restore
+from matriarch.backup.postgresql.recovery.backup_choice import choose_backup
 from matriarch.backup.postgresql.recovery.plan import RecoveryPlan
 from matriarch.backup.postgresql.wal_archive.fetcher import FetchResult
-from matriarch.backup.postgresql.wal_archive.restorable import base_of, choose_backup
+from matriarch.backup.postgresql.wal_archive.restorable import base_of, end_of
 from matriarch.common.cancellation import in_thread
 from matriarch.common.errors import Corrupt, Refused, Unavailable
 from matriarch.common.reasons import Reason
@@ -231,7 +232,7 @@ def _plan(source: RecoverySource, wal: ArchivedWal, first: int, last: int, ended
     store = source.open()
     target = Target("lsn", format_lsn(last))
     try:
-        manifest, _ = choose_backup(store, source.keys, Target("lsn", format_lsn(ended_by)), wal.archive)
+        manifest, _ = choose_backup(store, source.keys, Target("lsn", format_lsn(ended_by)), wal.archive_since)
     except Refused as error:
         later = " Later ones are on an abandoned timeline, or overlap a transaction with over 64 subtransactions."
         raise Refused(
@@ -243,10 +244,11 @@ def _plan(source: RecoverySource, wal: ArchivedWal, first: int, last: int, ended
     base = base_of(opened.body)
     if not follows(WalPosition(base.timeline, base.stop), wal.live.timeline, wal.live.history):
         return _plan(source, wal, first, last, base.stop - 1)
-    if isinstance(found := route(base, wal.archive, target), Verdict):
+    archive = wal.archive_since(end_of(opened.body))
+    if isinstance(found := route(base, archive, target), Verdict):
         reason = Reason.WAL_MISSING if found.reason == Reason.TARGET_TOO_LATE else found.reason
         raise Refused(f"{found.message} Use `matriarch restore --table` with an earlier target.", reason=reason)
-    return RecoveryPlan(opened, target, wal.archive, found)
+    return RecoveryPlan(opened, target, archive, found)
 
 
 async def _launch_with_limits(place: TemporaryServer) -> bool:

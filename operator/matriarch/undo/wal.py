@@ -13,12 +13,16 @@ from pathlib import Path
 from matriarch.backup.postgresql.drill.recovered import RecoverySource
 from matriarch.backup.postgresql.installed_tools import find_tool, require_tool
 from matriarch.backup.postgresql.wal_archive.names import WalName
-from matriarch.backup.postgresql.wal_archive.restorable import read_archive
+from matriarch.backup.postgresql.wal_archive.restorable import ArchiveReader, end_of
 from matriarch.backup.postgresql.wal_archive.wal_repository import system_of
 from matriarch.common.errors import Corrupt, Refused
 from matriarch.common.reasons import Reason
+from matriarch.decide.restore.pitr import Archive
 from matriarch.decide.restore.recovery_window import timeline_at
+from matriarch.decide.restore.segment_ranges import NO_END
 from matriarch.postgres.lsn import SEGMENT_SIZE, format_lsn, segment_name
+from matriarch.postgres.timeline import WalPosition
+from matriarch.repository.manifest_index import ManifestIndex
 from matriarch.repository.ownership import OWNER
 from matriarch.undo.live import LiveFacts
 from matriarch.undo.records import Record, TransactionEnd, XidHorizon, full_xid, parse_record, record_lsn
@@ -26,12 +30,16 @@ from matriarch.undo.records import Record, TransactionEnd, XidHorizon, full_xid,
 MAY_STILL_ARRIVE = "After a failover or a store outage, the file may still arrive: try again in a minute."
 _REORDERING = timedelta(seconds=10)  # A commit takes its time before it takes its place in the WAL.
 _BATCH = 8  # segments for one run of pg_waldump
+_LOOK_BACK = 64  # segments that are listed before the newest backup
 _CACHED = 16  # segments kept on disk
 _DUMP_TIMEOUT = 900.0  # seconds for one batch
 
 
 class ArchivedWal:
-    """The archive without abandoned timelines. `stored` maps segment numbers, in order, to their time of archiving."""
+    """The archive without abandoned timelines. `stored` maps segment numbers, in order, to their time of archiving.
+
+    It is listed from shortly before the newest backup, and further back when a search gets there.
+    """
 
     def __init__(self, source: RecoverySource, live: LiveFacts, folder: Path) -> None:
         store = source.open()
@@ -44,15 +52,13 @@ class ArchivedWal:
             )
         self._begins = [(live.history[0].parent if live.history else live.timeline, 0)]
         self._begins += [(switch.timeline, switch.lsn // SEGMENT_SIZE) for switch in live.history]
-        whole = read_archive(store, source.keys, live.system)
-        timelines = dict(self._begins)
-        self.archive = replace(
-            whole,
-            histories={t: history for t, history in whole.histories.items() if t in timelines},
-            unread={t: error for t, error in whole.unread.items() if t in timelines},
-            segments={(t, n): time for (t, n), time in whole.segments.items() if t == timeline_at(self._begins, n)},
-        )
-        self.stored = dict(sorted((number, time) for (_, number), time in self.archive.segments.items()))
+        self._reader = ArchiveReader(store, source.keys, live.system)
+        self._end = NO_END
+        self._step = _LOOK_BACK
+        newest = next(ManifestIndex(store).walk(), None)
+        self._list_from((end_of(newest.body).lsn // SEGMENT_SIZE if newest else 0) - _LOOK_BACK)
+        while not self.stored and self._listed_from:
+            self._list_earlier()
         if not self.stored:
             raise Refused(
                 f"{store.address} has no WAL archive of this server, which undo needs. `matriarch restore --table` "
@@ -60,11 +66,38 @@ class ArchivedWal:
                 reason=Reason.WAL_MISSING,
             )
         require_tool("pg_waldump", live.major)
-        self.live, self.last = live, max(self.stored)
+        self.live = live
+        self.last = max(self.stored)
+        self._end = self.last + 1  # A later listing must not move the end.
         self._source = source
         self._folder = folder
         self._repository = source.open_wal(live.system)
         self._cached: dict[int, Path] = {}
+
+    def archive_since(self, position: WalPosition) -> Archive:
+        whole = self._reader.since(position)
+        timelines = dict(self._begins)
+        return replace(
+            whole,
+            histories={t: history for t, history in whole.histories.items() if t in timelines},
+            unread={t: error for t, error in whole.unread.items() if t in timelines},
+            segments=whole.stored.select(whole.stored.along(self._begins, 0, self._end)),
+        )
+
+    def _list_from(self, first: int) -> None:
+        first = max(first, 0)
+        archive = self.archive_since(WalPosition(timeline_at(self._begins, first), first * SEGMENT_SIZE))
+        self.stored = {number: time for (_, number), time in archive.segments.items() if number >= first}
+        self._listed_from = first
+
+    def _list_earlier(self) -> None:
+        self._step *= 4
+        self._list_from(self._listed_from - self._step)
+
+    def _has(self, number: int) -> bool:
+        while 0 <= number < self._listed_from:
+            self._list_earlier()
+        return number in self.stored
 
     def name(self, number: int) -> str:
         return segment_name(timeline_at(self._begins, number), number * SEGMENT_SIZE)
@@ -74,7 +107,7 @@ class ArchivedWal:
 
     def first_missing(self, number: int) -> int:
         """Return the first segment from `number` onward that is not archived."""
-        while number in self.stored:
+        while self._has(number):
             number += 1
         return number
 
@@ -108,18 +141,23 @@ class ArchivedWal:
             if until and isinstance(record, TransactionEnd) and record.time - _REORDERING > until:
                 return
 
-    def oldest_connected(self, number: int) -> int:
-        """Return the oldest segment from which the archive reaches `number` without a gap."""
-        while number - 1 in self.stored:
+    def oldest_connected(self, number: int, lowest: int) -> int:
+        """Return the oldest segment, down to `lowest`, from which the archive reaches `number` without a gap."""
+        while number > lowest and self._has(number - 1):
             number -= 1
         return number
 
     def start_before(self, since: datetime) -> tuple[int, bool]:
         """Return an LSN before the commits from `since` onward, and whether a missing segment may have some of them."""
+        while self._listed_from and min(self.stored.values()) >= since:
+            self._list_earlier()
         first = next((number for number, time in self.stored.items() if time >= since), self.last)
-        oldest = self.oldest_connected(first)
-        horizons = (self.first_horizon(number, number + 1) for number in range(first - 1, oldest - 1, -1))
-        return next((horizon.lsn for horizon in horizons if horizon), oldest * SEGMENT_SIZE), oldest == first > 1
+        oldest = first
+        while self._has(oldest - 1):
+            oldest -= 1
+            if horizon := self.first_horizon(oldest, oldest + 1):
+                return horizon.lsn, False
+        return oldest * SEGMENT_SIZE, oldest == first > 1
 
     def first_horizon(self, number: int, until: int) -> XidHorizon | None:
         records = self.read(number * SEGMENT_SIZE, until)
@@ -130,6 +168,11 @@ class ArchivedWal:
 
         Mistakes are usually recent, so the search goes back in growing steps before it bisects.
         """
+        while (found := self._listed_horizon_before(xid)) is None and self._listed_from:
+            self._list_earlier()
+        return found
+
+    def _listed_horizon_before(self, xid: int) -> XidHorizon | None:
         numbers = list(self.stored)
         low = 0
         high = len(numbers)

@@ -37,7 +37,7 @@ def expected_state(found: MaintenanceResult) -> ExpectedStore:
 
 
 def segments(store: Store) -> list[str]:
-    return sorted(read_listing(store).segment_names)
+    return [file.name.text for file in read_listing(store).segment_files]
 
 
 def fill_store(place: Path, store: StoreSpec) -> tuple[Postgres, Archiver, list[KnownManifest]]:

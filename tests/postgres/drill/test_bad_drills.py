@@ -13,7 +13,8 @@ from matriarch.backup.postgresql.drill import checks
 from matriarch.backup.postgresql.drill.server import TemporaryServer
 from matriarch.backup.postgresql.load.request import RestoreRequest
 from matriarch.backup.postgresql.load.restore import restore
-from matriarch.backup.postgresql.wal_archive.restorable import choose_backup, read_archive
+from matriarch.backup.postgresql.recovery.backup_choice import choose_backup
+from matriarch.backup.postgresql.wal_archive.restorable import ArchiveReader
 from matriarch.common.errors import Refused
 from matriarch.common.reasons import Reason
 from matriarch.decide.backup.failed_checks import Depth
@@ -170,7 +171,7 @@ def test_an_earlier_base_backup_replaces_a_damaged_one_if_wal_connects_them(arch
     archived.stop()
 
     def chosen() -> str:
-        return choose_backup(store, (KEY,), LATEST, read_archive(store, (KEY,)))[0].body.id
+        return choose_backup(store, (KEY,), LATEST, ArchiveReader(store, (KEY,)).since)[0].body.id
 
     key = next(e.key for e in store.list(f"physical/{second.body.id}") if ".pack." in e.key)
     intact = raw(store, key)

@@ -30,7 +30,7 @@ from matriarch.controller.agent_client import AgentClient, AgentCredentials, Age
 from matriarch.controller.cluster import actions
 from matriarch.decide.cluster.actions import BeginSwitchover
 from matriarch.decide.cluster.facts import SavedState, Switchover
-from matriarch.decide.restore.recovery_window import BaseBackup, Segment, recovery
+from matriarch.decide.restore.recovery_window import BaseBackup, recovery
 from matriarch.postgres.lsn import SEGMENT_SIZE
 from matriarch.repository.stores.local import LocalDirectory
 from tests.unit.support.stored_backups import ORIGIN, add, store
@@ -115,7 +115,7 @@ def test_the_exit_code_of_a_listing_follows_the_state(store: LocalDirectory, mon
 
 def test_a_damaged_segment_is_traced_to_the_backups_it_cuts_off() -> None:
     base = BaseBackup(id="abcdefghij", timeline=1, stop=SEGMENT_SIZE + 1, finished=NOW)
-    segments = [Segment(timeline=1, start=n * SEGMENT_SIZE, stored=NOW) for n in (1, 2, 3)]
+    segments = {(1, number): NOW for number in (1, 2, 3)}
     found = recovery([base], segments, {}, damaged={(1, 2)})
     reworded = replace(found, reaches=tuple(replace(r, gap="any wording") for r in found.reaches))
     archive = Restorable(recovery=reworded, good=frozenset({base.id}), segments=3, strange=())

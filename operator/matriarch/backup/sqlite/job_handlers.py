@@ -21,6 +21,7 @@ from matriarch.common.cancellation import in_thread
 from matriarch.common.errors import MatriarchError
 from matriarch.common.reasons import Reason
 from matriarch.jobs.backup_result import describe
+from matriarch.jobs.drill_memory import require_restore_fits
 from matriarch.jobs.drill_spec import DrillTask
 from matriarch.jobs.live_spec import TablesResult
 from matriarch.jobs.result import Result
@@ -113,6 +114,7 @@ def _restore(job: Job, task: RestoreTask) -> Result:
 def run_drill(job: Job, task: DrillTask) -> Result:
     """Restore a backup into a temporary file and check it."""
     done = drill(task, job.store, job.keys, job.tracker, job.stop)
+    require_restore_fits()
     return job.completed(summarize_drill(done), drill=done, warnings=tuple(job.tracker.warnings))
 
 

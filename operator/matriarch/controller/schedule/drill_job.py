@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import hashlib
+from dataclasses import replace
 
 from matriarch.api.backup.drill import Drill, DrillResources, DrillStorage
 from matriarch.api.backup.schedule import BackupSchedule
 from matriarch.api.backup.spec import Backup
 from matriarch.common.errors import Refused
+from matriarch.common.units import quantity
 from matriarch.controller.backup import store
 from matriarch.controller.backup.context import BackupContext, beside_archive, is_base
 from matriarch.controller.backup.status import restored_size
@@ -15,6 +17,8 @@ from matriarch.controller.backup.store import StoreLocation
 from matriarch.controller.env import Env
 from matriarch.controller.jobs.template import job_template
 from matriarch.jobs.drill_spec import DrillQuery, DrillTask
+from matriarch.jobs.kinds import kind_of
+from matriarch.jobs.spec import RecoveryTarget, VerifyTask
 from matriarch.kube.client import Object
 from matriarch.resources.jobs.drill_job import FOLDER, DrillJobTemplate, DrillVolume
 from matriarch.resources.jobs.job import JobTemplate, job_name
@@ -60,7 +64,10 @@ def drill_templates(
             f"{TASK_LIMIT}: shorten them, or move them into database views.",
             reason="QueriesTooLong",
         )
-    return made, temporary_copy(parsed, drill.storage, drill.resources, timeout)
+    # No Job of a Restore has less memory than its check.
+    check = VerifyTask(method=task.method, moment=RecoveryTarget() if task.method == "physical" else None)
+    copy = temporary_copy(parsed, drill.storage, drill.resources, timeout)
+    return made, replace(copy, restore_memory=max(kind_of(check).memory, made.memory, key=quantity))
 
 
 def _task(drill: Drill, context: BackupContext, backup: Backup, place: StoreLocation, timeout: int) -> DrillTask:

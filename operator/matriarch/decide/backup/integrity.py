@@ -55,7 +55,7 @@ class StoreContents:
     there: tuple[Link, ...] = ()
     buried: tuple[Link, ...] = ()
     wal: frozenset[str] | None = None
-    """The names of its WAL segments, or None if they were not listed."""
+    """The expected WAL segments that it has, or None if the archive was not listed."""
 
 
 def what_is_lost(expected: ExpectedContents, holds: StoreContents) -> tuple[str, ...]:

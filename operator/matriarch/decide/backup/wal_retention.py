@@ -11,7 +11,8 @@ while later. Pure.
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from collections.abc import Iterable
+from dataclasses import dataclass, field
 from datetime import datetime, timedelta
 from enum import StrEnum
 
@@ -52,6 +53,8 @@ class WalFact:
     name: str
     stored: datetime
     """When the store received it, by the store's clock."""
+    key: str = ""
+    size: int = 0
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -60,7 +63,8 @@ class Archive:
 
     now: datetime
     backups: tuple[PhysicalFact, ...]
-    files: tuple[WalFact, ...]
+    files: Iterable[WalFact]
+    """They are read twice, and need not be in memory."""
     running: tuple[str, ...] = ()
     """Running backups of any kind, whose start LSN is not known yet."""
     broken: tuple[str, ...] = ()
@@ -79,15 +83,22 @@ class Archive:
 
 @dataclass(frozen=True, slots=True)
 class WalPlan:
-    """The expendable files. `gone` is ordered so that deleting only a prefix leaves the archive equally usable."""
+    """The expendable files. `files` is ordered so that deleting only a prefix leaves the archive equally usable."""
 
-    gone: tuple[str, ...]
+    files: tuple[WalFact, ...]
     before: int
     """Every file that ends after this LSN is kept."""
     frozen: str | None = None
     """A sentence that explains why nothing may be deleted now."""
     because: str = ""
     """What needs the oldest WAL that is kept, worded to end a sentence."""
+    count: int = 0
+    size: int = 0
+    """The number and the bytes of all expendable files, of which `files` may have only the oldest."""
+
+    @property
+    def gone(self) -> tuple[str, ...]:
+        return tuple(file.name for file in self.files)
 
 
 @dataclass(frozen=True, slots=True, order=True)
@@ -108,47 +119,86 @@ class WalRetentionStep(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class ExpiryAction:
-    """The action for this run. `gone` is set for DELETE, and the next run reconsiders the rest of the plan."""
+    """The action for this run. `files` is set for DELETE, and the next run reconsiders the rest of the plan."""
 
     step: WalRetentionStep
-    gone: tuple[str, ...] = ()
+    files: tuple[WalFact, ...] = ()
     until: datetime | None = None
     """For WAIT and MARK, when the deletion can proceed."""
 
+    @property
+    def gone(self) -> tuple[str, ...]:
+        return tuple(file.name for file in self.files)
 
-def plan_wal(archive: Archive, window: timedelta | None) -> WalPlan:
-    """Return the files that may be deleted.
+
+@dataclass(slots=True)
+class _Survey:
+    """What the first pass over the files finds."""
+
+    histories: list[WalFact] = field(default_factory=list)
+    timeline_ends: dict[int, int] = field(default_factory=dict)
+    window_start: int | None = None  # the lowest LSN that was stored within the window
+    future: WalFact | None = None
+
+
+def _survey(archive: Archive, window: timedelta | None) -> _Survey:
+    found = _Survey()
+    for file in archive.files:
+        age = archive.now - file.stored
+        if -age > MAX_CLOCK_SKEW:
+            found.future = file
+        is_recent = bool(window and age <= window)
+        if file.end is None:
+            if not is_recent:
+                found.histories.append(file)
+            continue
+        found.timeline_ends[file.timeline] = max(file.end, found.timeline_ends.get(file.timeline, 0))
+        if is_recent and (found.window_start is None or file.end <= found.window_start):
+            found.window_start = file.end - SEGMENT_SIZE
+    return found
+
+
+def plan_wal(archive: Archive, window: timedelta | None, limit: int | None = None) -> WalPlan:
+    """Return the files that may be deleted, or the oldest `limit` of them.
 
     Files that were stored within `window` are kept even if no backup needs them. A window of None or zero keeps no
     extra files.
     """
     if (why := _frozen(archive)) is not None:
         return WalPlan((), 0, why)
+    survey = _survey(archive, window)
+    if survey.future is not None:
+        return WalPlan((), 0, f"{survey.future.name} is dated in the future; correct the clocks. No WAL is deleted.")
     before, because = _needed(archive)
-    if window:
-        # One recent file keeps all files after it, so that the rest of a timeline stays contiguous.
-        young = [f.end - SEGMENT_SIZE for f in archive.files if f.end is not None and archive.now - f.stored <= window]
-        if min([before, *young]) < before:
-            before = min(young)
-            because = f"the window of {window.days} days"
+    # One recent file keeps all files after it, so that the rest of a timeline stays contiguous.
+    if window and survey.window_start is not None and survey.window_start < before:
+        before = survey.window_start
+        because = f"the window of {window.days} days"
     # The newest segment is always kept, so that a later run can see that the archive was not emptied or rolled back.
-    newest = max(((f.timeline, f.end) for f in archive.files if f.end is not None), default=None)
-    old = [f for f in archive.files if f.end is not None and f.end <= before and (f.timeline, f.end) != newest]
+    newest = max(survey.timeline_ends.items(), default=None)
+
+    def is_expendable(timeline: int, end: int | None) -> bool:
+        return end is not None and end <= before and (timeline, end) != newest
+
     # PostgreSQL finds the newest timeline by counting up from the backup's, so the history files above that must have
     # no gaps. Those below it are never read, and each is deleted after the last WAL of its timeline.
     lowest = min(b.timeline for b in archive.backups)
-    going = {f.name for f in old}
-    alive = {f.timeline for f in archive.files if f.end is not None and f.name not in going}
-    histories = [
-        f
-        for f in archive.files
-        if f.end is None
-        and f.timeline < lowest
-        and f.timeline not in alive
-        and (not window or archive.now - f.stored > window)
-    ]
-    old.sort(key=lambda f: (f.end or 0, f.timeline, f.name))
-    return WalPlan((*(f.name for f in old), *(f.name for f in sorted(histories))), before, because=because)
+    alive = {timeline for timeline, end in survey.timeline_ends.items() if not is_expendable(timeline, end)}
+    files = [file for file in survey.histories if file.timeline < lowest and file.timeline not in alive]
+    count = len(files)
+    size = sum(file.size for file in files)
+    for file in archive.files:
+        if is_expendable(file.timeline, file.end):
+            count += 1
+            size += file.size
+            files.append(file)
+            if limit is not None and len(files) > 2 * limit:
+                files = _oldest(files, limit)
+    return WalPlan(tuple(_oldest(files, limit)), before, because=because, count=count, size=size)
+
+
+def _oldest(files: list[WalFact], limit: int | None) -> list[WalFact]:
+    return sorted(files, key=lambda file: (file.end is None, file.end or 0, file.timeline, file.name))[:limit]
 
 
 def _needed(archive: Archive) -> tuple[int, str]:
@@ -161,7 +211,7 @@ def _needed(archive: Archive) -> tuple[int, str]:
 
 def next_step(plan: WalPlan, mark: Mark | None, archive: Archive) -> ExpiryAction:
     """Return the one step for this run. Any doubt withdraws the mark, so that the waiting period starts again."""
-    if plan.frozen is not None or not plan.gone:
+    if plan.frozen is not None or not plan.files:
         return ExpiryAction(WalRetentionStep.NOTHING if mark is None else WalRetentionStep.UNMARK)
     if mark is None or mark.made - archive.now > MAX_CLOCK_SKEW:
         return ExpiryAction(WalRetentionStep.MARK, until=archive.now + WAIT)
@@ -173,17 +223,17 @@ def next_step(plan: WalPlan, mark: Mark | None, archive: Archive) -> ExpiryActio
     return ExpiryAction(WalRetentionStep.DELETE, marked)
 
 
-def _up_to(plan: WalPlan, before: int, archive: Archive) -> tuple[str, ...]:
+def _up_to(plan: WalPlan, before: int, archive: Archive) -> tuple[WalFact, ...]:
     """Return the files that both the plan and the mark allow to be deleted.
 
     History files are included only once the mark covers all WAL in the plan.
     """
-    ends = {f.name: f.end for f in archive.files}
-    if archive.remembered in plan.gone and (end := ends[archive.remembered]) is not None:
-        before = min(before, end - SEGMENT_SIZE)
+    for file in plan.files:
+        if file.name == archive.remembered and file.end is not None:
+            before = min(before, file.end - SEGMENT_SIZE)
     if before >= plan.before:
-        return plan.gone
-    return tuple(n for n in plan.gone if (end := ends[n]) is not None and end <= before)
+        return plan.files
+    return tuple(file for file in plan.files if file.end is not None and file.end <= before)
 
 
 def _frozen(archive: Archive) -> str | None:
@@ -208,8 +258,4 @@ def _frozen(archive: Archive) -> str | None:
             return f"{b.id} has no valid start position; no WAL is deleted."
         if b.finished - archive.now > MAX_CLOCK_SKEW:
             return f"{b.id} is dated in the future; correct the clocks. No WAL is deleted."
-    if (
-        late := max(archive.files, key=lambda f: f.stored, default=None)
-    ) and late.stored - archive.now > MAX_CLOCK_SKEW:
-        return f"{late.name} is dated in the future; correct the clocks. No WAL is deleted."
     return None

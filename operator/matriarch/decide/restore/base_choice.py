@@ -60,7 +60,7 @@ def choose(bases: Iterable[BaseBackup], target: Target, archive: Archive) -> Bas
     if not isinstance(way, Route):
         return BaseChoice(newest)  # routing it reports the problem
     if target.kind == "xid":
-        began = _whole(int(target.value), bases)
+        began = full_xid(int(target.value), bases)
         known = (b for b in reversed(bases) if b.next_xid is not None and b.next_xid <= began)
         if (found := next((b for b in known if _leads(b, way.timeline, 0, archive, target)), None)) is not None:
             return BaseChoice(found)
@@ -95,7 +95,7 @@ def _surely(made: BaseBackup, bases: Sequence[BaseBackup], target: Target) -> bo
     """Return whether the backup is known to have ended before `target`. For a time or an LSN, `choose` ensures that."""
     if target.kind == "xid":
         bases = sorted(bases, key=lambda b: (b.finished, b.id))
-        return made.next_xid is not None and made.next_xid <= _whole(int(target.value), bases)
+        return made.next_xid is not None and made.next_xid <= full_xid(int(target.value), bases)
     return target.kind != "name"
 
 
@@ -105,7 +105,7 @@ def _leads(made: BaseBackup, timeline: int, until: int, archive: Archive, target
     return isinstance(found, Route) and found.timeline == timeline and found.end >= until
 
 
-def _whole(xid: int, bases: Sequence[BaseBackup]) -> int:
+def full_xid(xid: int, bases: Sequence[BaseBackup]) -> int:
     """Return the full 64-bit transaction ID.
 
     A 32-bit ID, as in `xmin` or the server log, is extended to the value nearest to the newest backup. PostgreSQL

@@ -16,6 +16,7 @@ from datetime import UTC, datetime
 from typing import Literal
 
 from matriarch.decide.restore.recovery_window import BaseBackup, IdleRecord, begin_of, leads, reach, timeline_at
+from matriarch.decide.restore.segment_ranges import SegmentRanges
 from matriarch.decide.restore.wal_gaps import SETTLED
 from matriarch.decide.verdict import Verdict
 from matriarch.postgres.lsn import SEGMENT_SIZE, format_lsn, parse_lsn, segment_name
@@ -63,7 +64,7 @@ LATEST = Target("latest")
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Archive:
-    """The content of a WAL archive.
+    """The content of a WAL archive. What precedes the backups in question may be left out.
 
     `histories` holds the full history of each timeline. `segments` maps (timeline, segment number) to the time when the
     segment was stored. `unread` holds the timelines whose history file exists but is unreadable, each with the reason.
@@ -73,6 +74,15 @@ class Archive:
     segments: Mapping[tuple[int, int], datetime]
     unread: Mapping[int, Verdict] = field(default_factory=dict)
     idle: IdleRecord | None = None
+
+    @property
+    def stored(self) -> SegmentRanges:
+        return SegmentRanges.of(self.segments)
+
+    @property
+    def last_upload(self) -> datetime | None:
+        stored = self.stored
+        return max(map(stored.latest_upload, stored.ranges), default=None)
 
     def hides(self, made: BaseBackup) -> Verdict | None:
         """Return the error of an unreadable history file that recovery from `made` may need, or None.
@@ -100,7 +110,7 @@ class Route:
     """The timeline that a recovery follows, and how far it can get.
 
     `end` is the LSN after the last byte that is available without a gap, and `until` is when that byte was stored.
-    `lacks` names the segment that is missing at `end`, if later segments of the timeline exist. If the source
+    `lacks` names the segment that is missing at `end`, if the archive shows any later WAL. If the source
     was idle after `end`, `idle` is set and `until` includes that period.
     """
 
@@ -109,6 +119,11 @@ class Route:
     until: datetime
     lacks: str = ""
     idle: IdleRecord | None = None
+
+    @property
+    def gap_note(self) -> str:
+        """A sentence to append when a recovery may not reach its target because of `lacks`, or an empty string."""
+        return f" {self.lacks} is not in the archive, so later WAL cannot be replayed." if self.lacks else ""
 
     def is_complete_at(self, target: Target) -> bool:
         """Return whether the idle record shows that no write before a time target lies after `end`."""
@@ -144,24 +159,36 @@ def route(
     timeline = max((t for t, line in archive.histories.items() if leads(made, line)), default=made.timeline)
     line = archive.histories.get(timeline, ()) if timeline != made.timeline else ()
     lost = _unfollowed(made, timeline, archive)
-    segments = archive.segments
+    segments = archive.stored
     if lost is not None:  # it may be the right timeline, so follow no WAL past its possible start
-        segments = {(t, n): stored for (t, n), stored in segments.items() if n < lost[1]}
+        segments = segments.select(each.part(0, lost[1]) for each in segments.ranges)
     far = reach(made, timeline, line, segments)
     number = far.last // SEGMENT_SIZE
-    behind = [stored for (t, n), stored in segments.items() if t == timeline and n >= number]
-    lacks = segment_name(timeline_at(begin_of(made, line), number), far.last) if behind else ""
+    begins = begin_of(made, line)
+    behind = list(segments.along(begins, number))
+    is_idle_later = lost is None and _is_idle_after(archive.idle, timeline, number)
+    forks_later = lost is None and number < begins[-1][1]
+    lacks = segment_name(timeline_at(begins, number), far.last) if behind or is_idle_later or forks_later else ""
     found = Route(timeline=timeline, end=far.last, until=far.last_time, lacks=lacks)
     if archive.idle is not None and lost is None and archive.idle.continues(timeline, far.last):
         found = replace(found, until=max(found.until, archive.idle.until), idle=archive.idle)
-    torn = torn and bool(behind) and min(behind) >= max(segments.values()) - SETTLED
+    torn = torn and not is_idle_later  # An idle record is written when no upload is pending.
+    if torn and behind and (last_upload := archive.last_upload) is not None:
+        torn = min(map(segments.earliest_upload, behind)) >= last_upload - SETTLED
     if written is not None and target.kind == "time" and found.holds(written, archive):
         found = replace(found, until=max(found.until, datetime.fromisoformat(target.value)))
     return (
         _given_up(made, archive, target, found)
-        or _refusal(made, archive, target, found, begin_of(made, line), lost, torn=torn)
+        or _refusal(made, archive, target, found, begins, lost, torn=torn)
         or found
     )
+
+
+def _is_idle_after(idle: IdleRecord | None, timeline: int, number: int) -> bool:
+    """Return whether the primary had already closed this segment when it became idle."""
+    if idle is None or not idle.segment.startswith(f"{timeline:08X}"):
+        return False
+    return idle.segment > segment_name(timeline, number * SEGMENT_SIZE)
 
 
 def _left_behind(made: BaseBackup, archive: Archive) -> tuple[Switch, datetime] | None:
@@ -171,13 +198,14 @@ def _left_behind(made: BaseBackup, archive: Archive) -> tuple[Switch, datetime] 
     point. A history file without WAL does not count, because its promotion may have failed.
     """
     lines = {t: line for t, line in archive.histories.items() if line}
-    newest = max((t for t, _ in archive.segments if t in lines), default=0)
+    stored = archive.stored
+    newest = max(stored.timelines & lines.keys(), default=0)
     if newest <= made.timeline or any(t >= newest and leads(made, line) for t, line in lines.items()):
         return None
     own = {made.timeline, *(s.parent for s in lines.get(made.timeline, ()))}
     fork = next(s for s in lines[newest] if s.timeline not in own)
     since = {s.timeline for s in lines[newest] if s.timeline >= fork.timeline}
-    return fork, min(stored for (t, _), stored in archive.segments.items() if t in since)
+    return fork, min(stored.earliest_upload(each) for each in stored.ranges if each.timeline in since)
 
 
 def _given_up(made: BaseBackup, archive: Archive, target: Target, found: Route) -> Verdict | None:
@@ -204,9 +232,9 @@ def _unfollowed(made: BaseBackup, timeline: int, archive: Archive) -> tuple[int,
     A timeline that starts before the backup's end cannot descend from the backup, and is ignored.
     """
     first: dict[int, int] = {}
-    for t, n in archive.segments:
-        if t > timeline and t not in archive.histories:
-            first[t] = min(n, first.get(t, n))
+    for each in archive.stored.ranges:
+        if each.timeline > timeline and each.timeline not in archive.histories:
+            first.setdefault(each.timeline, each.first)
     able = ((t, n) for t, n in first.items() if n >= made.stop // SEGMENT_SIZE)
     return min(able, key=lambda found: (found[1], found[0]), default=None)
 
@@ -224,10 +252,10 @@ def newest_before(bases: Iterable[BaseBackup], target: Target, archive: Archive)
         and not (target.kind == "lsn" and parse_lsn(target.value) < b.stop)
     ]
     able.sort(key=lambda b: (b.finished, b.id), reverse=True)
-    return next((b for b in able if _is_followed(b, archive, target)), able[0] if able else None)
+    return next((b for b in able if is_followed(b, archive, target)), able[0] if able else None)
 
 
-def _is_followed(made: BaseBackup, archive: Archive, target: Target) -> bool:
+def is_followed(made: BaseBackup, archive: Archive, target: Target) -> bool:
     if _left_behind(made, archive) is None:
         return True
     return target.kind == "time" and isinstance(route(made, archive, target), Route)
@@ -273,7 +301,7 @@ def _refusal(
     elif forks:
         gap = f" {segment_name(missing, found.end)} is not in the archive yet, and its timeline begins there."
     elif found.lacks:
-        gap = f" {found.lacks} is not in the archive, although later WAL is, so the later WAL "
+        gap = f" {found.lacks} is not in the archive, although later WAL was written, so the later WAL "
         gap += "cannot be replayed."
     window = f"the recovery window is {_at(made.finished)} to {_at(found.until)}, {format_lsn(made.stop)} to "
     window += f"{format_lsn(found.end)} on timeline {found.timeline}"

@@ -12,6 +12,7 @@ from dataclasses import dataclass
 from datetime import datetime
 from types import MappingProxyType
 
+from matriarch.decide.restore.segment_ranges import SegmentRanges
 from matriarch.postgres.lsn import SEGMENT_SIZE, segment_name
 from matriarch.postgres.timeline import Switch, history_file
 
@@ -27,14 +28,6 @@ class BaseBackup:
     finished: datetime
     next_xid: int | None = None
     """The first 64-bit transaction ID that was assigned after the backup ended, or None if it was not recorded."""
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Segment:
-    timeline: int
-    start: int
-    stored: datetime
-    """When the store received it. Every commit in it is older."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -82,7 +75,7 @@ class RecoveryWindow:
 
 def recovery(
     backups: Iterable[BaseBackup],
-    segments: Iterable[Segment],
+    segments: Mapping[tuple[int, int], datetime],
     histories: Mapping[int, tuple[Switch, ...]],
     unread: Mapping[int, str] = MappingProxyType({}),
     damaged: Collection[tuple[int, int]] = frozenset(),
@@ -93,9 +86,10 @@ def recovery(
     cannot be followed without its history. `damaged` holds the (timeline, segment number) of segments that exist but
     are unusable.
     """
-    stored = {(s.timeline, s.start // SEGMENT_SIZE): s.stored for s in segments}
+    stored = SegmentRanges.of(segments)
+    usable = stored.without(damaged)
     bases = sorted(backups, key=lambda b: (b.finished, b.id))
-    timelines = sorted({t for t, _ in stored} | set(histories))
+    timelines = sorted(stored.timelines | set(histories))
     reaches = []
     gaps = []
     reached = {b.timeline for b in bases}
@@ -107,7 +101,7 @@ def recovery(
             reached.add(timeline)
             if timeline != base.timeline and _passed(timeline, line_of, histories, stored):
                 continue
-            reaches.append(reach(base, timeline, line_of, stored, damaged))
+            reaches.append(reach(base, timeline, line_of, usable, stored))
     lowest = min((b.timeline for b in bases), default=None)
     for timeline in timelines:
         if lowest is None or timeline < lowest or timeline in histories or timeline in reached:
@@ -115,7 +109,7 @@ def recovery(
         why = f"cannot be read ({unread[timeline]})" if timeline in unread else "is missing"
         gaps.append(f"{history_file(timeline)} {why}: the WAL of timeline {timeline} cannot be followed.")
     gaps += [f"{r.backup}, timeline {r.timeline}: {r.gap}" for r in reaches if r.gap]
-    lonely = tuple(t for t in timelines if t not in reached and any(t == of for of, _ in stored))
+    lonely = tuple(t for t in timelines if t not in reached and t in stored.timelines)
     return RecoveryWindow(tuple(reaches), tuple(gaps), lonely)
 
 
@@ -139,7 +133,7 @@ def _passed(
     timeline: int,
     line_of: tuple[Switch, ...],
     histories: Mapping[int, tuple[Switch, ...]],
-    stored: Mapping[tuple[int, int], datetime],
+    stored: SegmentRanges,
 ) -> bool:
     """Return whether the timeline has no WAL of its own because a later one forked from it within its first segment.
 
@@ -147,7 +141,7 @@ def _passed(
     segment will never be archived, and no recovery needs it.
     """
     first = line_of[-1].lsn // SEGMENT_SIZE
-    return not any(t == timeline for t, _ in stored) and any(
+    return not stored.end_of_timeline(timeline) and any(
         s.parent == timeline and s.lsn // SEGMENT_SIZE == first for line in histories.values() for s in line
     )
 
@@ -166,61 +160,47 @@ def reach(
     base: BaseBackup,
     timeline: int,
     line_of: tuple[Switch, ...],
-    stored: Mapping[tuple[int, int], datetime],
-    damaged: Collection[tuple[int, int]] = frozenset(),
+    usable: SegmentRanges,
+    listed: SegmentRanges | None = None,
 ) -> RecoveryRange:
-    """Return how far WAL reaches from `base` on `timeline`.
-
-    `stored` maps (timeline, segment number) to the time when the segment was stored, and includes damaged segments.
-    """
+    """Return how far WAL reaches from `base` on `timeline`. `listed` also has the damaged segments."""
+    listed = usable if listed is None else listed
     begins = begin_of(base, line_of)
-    limit = max((n for t, n in stored if t == timeline), default=-1)
+    gap_end = listed.end_of_timeline(timeline)
     if timeline != base.timeline:
-        limit = max(limit, begins[-1][1])  # without WAL of its own, the timeline's first segment is missing
+        gap_end = max(gap_end, begins[-1][1] + 1)  # without WAL of its own, the timeline's first segment is missing
     number = base.stop // SEGMENT_SIZE
-    last = base.stop
     last_time = base.finished
     last_segment = None
-    while number <= limit:
-        at = (timeline_at(begins, number), number)
-        found = stored.get(at)
-        if found is None or at in damaged:
+    for segments in usable.along(begins, number):
+        if segments.first > number:
+            gap_end = segments.first
             break
-        last = max(last, (number + 1) * SEGMENT_SIZE)
-        last_time = max(last_time, found)
-        last_segment = at
-        number += 1
+        number = segments.end
+        last_time = max(last_time, usable.latest_upload(segments))
+        last_segment = (segments.timeline, number - 1)
+    has_gap = number < gap_end
     return RecoveryRange(
         backup=base.id,
         timeline=timeline,
         first=base.stop,
-        last=last,
+        last=max(base.stop, number * SEGMENT_SIZE),
         first_time=base.finished,
         last_time=last_time,
         last_segment=last_segment,
-        gap=_gap(number, limit, begins, stored, damaged),
-        gap_start=segment_name(timeline_at(begins, number), number * SEGMENT_SIZE) if number <= limit else None,
+        gap=_describe_gap(number, gap_end, begins, listed) if has_gap else "",
+        gap_start=_name(begins, number) if has_gap else None,
     )
 
 
-def _gap(
-    number: int,
-    limit: int,
-    begins: list[tuple[int, int]],
-    stored: Mapping[tuple[int, int], datetime],
-    damaged: Collection[tuple[int, int]],
-) -> str:
-    if number > limit:
-        return ""
-    lacking = []
-    words = set()
-    for n in range(number, limit + 1):
-        at = (timeline_at(begins, n), n)
-        if at in stored and at not in damaged:
-            break
-        words.add("damaged" if at in stored else "missing")
-        lacking.append(segment_name(at[0], n * SEGMENT_SIZE))
-    word = " or ".join(sorted(words, reverse=True))
-    if len(lacking) == 1:
-        return f"{lacking[0]} is {word}."
-    return f"{lacking[0]} to {lacking[-1]} are {word} ({len(lacking)} segments)."
+def _name(begins: Sequence[tuple[int, int]], number: int) -> str:
+    return segment_name(timeline_at(begins, number), number * SEGMENT_SIZE)
+
+
+def _describe_gap(first: int, end: int, begins: Sequence[tuple[int, int]], listed: SegmentRanges) -> str:
+    count = end - first
+    damaged = len(listed.select(listed.along(begins, first, end)))
+    state = {0: "missing", count: "damaged"}.get(damaged, "missing or damaged")
+    if count == 1:
+        return f"{_name(begins, first)} is {state}."
+    return f"{_name(begins, first)} to {_name(begins, end - 1)} are {state} ({count} segments)."

@@ -7,6 +7,7 @@ backup from before it is kept. Pure.
 
 from __future__ import annotations
 
+from bisect import bisect_right
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from datetime import datetime, timedelta
@@ -14,6 +15,7 @@ from types import MappingProxyType
 
 from matriarch.decide.conditions import Condition
 from matriarch.decide.restore.recovery_window import BaseBackup, begin_of, leads, reach, timeline_at
+from matriarch.decide.restore.segment_ranges import SegmentRanges
 from matriarch.postgres.lsn import SEGMENT_SIZE
 from matriarch.postgres.timeline import Switch, history_file
 
@@ -46,7 +48,8 @@ def find_gaps(
     `stored` maps (timeline, segment number) to the time when the segment was stored. `unread` holds the timelines whose
     history file exists but cannot be read here, each with the reason.
     """
-    newest = max((at for at, when in stored.items() if now - when >= SETTLED), default=None)
+    stored = SegmentRanges.of(stored)
+    newest = next((at for at in stored.newest_first() if now - stored[at] >= SETTLED), None)
     bases = sorted(bases, key=lambda b: b.stop)
     if not bases:
         return "The archive's store has no good physical backup, and WAL alone cannot be restored: take one."
@@ -64,13 +67,14 @@ def find_gaps(
         why = f"no backup leads to timeline {timeline}." if line else f"{history_file(timeline)} is missing."
         return (WalGap(since=own.last_time, until=None, lacking=why),)
     found = [reach(b, timeline, line, stored) for b in led]
-    begun = min(number for _, number in stored)
+    begun = min(segments.first for segments in stored.ranges)
     ends: dict[int, WalGap] = {}
     for base, one in zip(led, found, strict=True):
         first = one.last // SEGMENT_SIZE  # the first missing segment, if any is missing
         if not one.gap or (timeline_at(begin_of(base, line), first), first) > newest:  # it may be in flight
             continue
-        until = next((r.first_time for r in found if r.first > one.last), None)
+        following = bisect_right(found, one.last, key=lambda each: each.first)
+        until = found[following].first_time if following < len(found) else None
         if until is None or first >= begun:  # WAL from before archiving began is not a gap
             ends[one.last] = WalGap(since=one.last_time, until=until, lacking=one.gap)
     return tuple(ends.values())

@@ -11,6 +11,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 
 from matriarch.common.units import quantity
+from matriarch.jobs import drill_memory
 from matriarch.resources.blueprint import Object
 from matriarch.resources.containers import mount_volume
 from matriarch.resources.jobs.job import JobTemplate, job, job_resources, labels
@@ -49,6 +50,8 @@ class DrillJobTemplate:
     volume: DrillVolume
     requests: Mapping[str, str] = field(default_factory=dict)
     limits: Mapping[str, str] = field(default_factory=dict)
+    restore_memory: str | None = None
+    """The lowest memory limit among the Jobs that would restore this backup, before `jobResources` apply."""
 
 
 def drill_job(template: JobTemplate, drill: DrillJobTemplate) -> Object:
@@ -66,6 +69,11 @@ def drill_job(template: JobTemplate, drill: DrillJobTemplate) -> Object:
     container["resources"] = job_resources(
         template, _resources(drill, template.memory), {*drill.requests, *drill.limits}
     )
+    if drill.restore_memory is not None:
+        limit = job_resources(template, {"requests": {}, "limits": {"memory": drill.restore_memory}})["limits"][
+            "memory"
+        ]
+        container["env"].append({"name": drill_memory.ENVIRONMENT, "value": str(int(quantity(limit)))})
     for mount in container["volumeMounts"]:
         mount["readOnly"] = mount["name"] != "tmp"
     mount_volume(pod, {"name": "drill", **_volume(template, drill.volume)}, FOLDER)

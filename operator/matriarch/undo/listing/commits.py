@@ -90,12 +90,10 @@ class CommitReader:
         request = self.request
         warnings = []
         start, is_cut = wal.start_before(request.since)
-        oldest = wal.oldest_connected(start // SEGMENT_SIZE)
         missing = wal.first_missing(start // SEGMENT_SIZE)
         if is_cut:
-            warnings.append(
-                f"The archive lacks {wal.name(oldest - 1)}: transactions up to that segment are not listed."
-            )
+            lacking = wal.name(start // SEGMENT_SIZE - 1)
+            warnings.append(f"The archive lacks {lacking}: transactions up to that segment are not listed.")
         parents = {name: self.names[oid].parents for oid, name in wal.live.databases.items() if oid in self.names}
         found = rank(self._read(start), request.limit, parents)
         if missing < wal.last and not self._is_past_end:
@@ -109,7 +107,9 @@ class CommitReader:
             warnings.append(f"{wal.name(missing)} is not archived yet, so the newest transactions are not listed.")
         if self._begun_earlier is not None:
             horizon = wal.horizon_before(self._begun_earlier)
-            if (earlier := max(horizon.lsn if horizon else 0, oldest * SEGMENT_SIZE)) < start:
+            begin = horizon.lsn if horizon else 0
+            oldest = wal.oldest_connected(start // SEGMENT_SIZE, begin // SEGMENT_SIZE)
+            if (earlier := max(begin, oldest * SEGMENT_SIZE)) < start:
                 found = rank(self._read(earlier), request.limit, parents)
         known = {text for names in self.names.values() for spellings in names.spellings.values() for text in spellings}
         warnings += [f"No table is named {name}." for name in request.tables if name.lower() not in known]

@@ -20,7 +20,7 @@ from matriarch.decide.backup.wal_retention import (
     next_step,
     plan_wal,
 )
-from matriarch.decide.restore.recovery_window import BaseBackup, Segment, recovery
+from matriarch.decide.restore.recovery_window import BaseBackup, recovery
 from matriarch.postgres.lsn import SEGMENT_SIZE, segment_name
 from matriarch.postgres.timeline import Switch, history_file
 
@@ -202,9 +202,7 @@ def test_partial_deletion_never_reduces_the_recovery_range_of_a_backup(
     left = {t: line for t, line in histories.items() if history_file(t) not in gone}
 
     def reaches(known: Archive, read: dict[int, tuple[Switch, ...]]) -> object:
-        found = [
-            Segment(timeline=f.timeline, start=f.end - SEGMENT_SIZE, stored=f.stored) for f in known.files if f.end
-        ]
+        found = {(f.timeline, f.end // SEGMENT_SIZE - 1): f.stored for f in known.files if f.end}
         return recovery(bases, found, read).reaches
 
     assert reaches(after, left) == reaches(before, histories)

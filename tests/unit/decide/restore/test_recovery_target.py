@@ -118,7 +118,7 @@ async def test_target_is_not_considered_reached_without_confirmation_from_the_so
 def test_the_check_waits_until_the_segment_is_archived(monkeypatch: pytest.MonkeyPatch, arrives: bool) -> None:
     """Verification waits for the segment that ends at the LSN, not the one that starts there."""
     segments = {(2, 3): NOW}
-    monkeypatch.setattr(recovery_plan, "read_listing", lambda _: SimpleNamespace(segments=dict(segments)))
+    monkeypatch.setattr(recovery_plan, "read_listing", lambda *_: SimpleNamespace(segments=dict(segments)))
     pauses: list[float] = []
 
     def pause(seconds: float) -> None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from matriarch.backup.postgresql.drill.run import Clock, drill
 from matriarch.common.progress import duration
+from matriarch.jobs.drill_memory import require_restore_fits
 from matriarch.jobs.drill_spec import DrillResult, DrillTask
 from matriarch.jobs.result import Result
 from matriarch.jobs.runner import Job
@@ -13,6 +14,7 @@ async def run_drill(job: Job, task: DrillTask) -> Result:
     """Restore a backup into a temporary server and check it."""
     job.tracker = clock = Clock(throttle=job.tracker.throttle)
     done = await drill(job.spec, task, job.store, job.keys, clock, job.stop)
+    require_restore_fits()
     return job.completed(summarize_drill(done, task.method), drill=done, warnings=tuple(clock.warnings))
 
 

@@ -226,7 +226,8 @@ def retarget_to_end(data: Path, plan: RecoveryPlan) -> bool:
 async def _recover_to_end(place: TemporaryServer, plan: RecoveryPlan) -> RecoveryEnd:
     if not retarget_to_end(place.data, plan):
         raise Refused(
-            "Recovery replayed all archived WAL without reaching the target. Choose an earlier target, or `latest`.",
+            "Recovery replayed all archived WAL without reaching the target. Choose an earlier target, or `latest`."
+            + plan.gap_note,
             reason=Reason.TARGET_NOT_REACHED,
         )
     await place.start()

@@ -25,17 +25,16 @@ from matriarch.backup.postgresql.load import restore
 from matriarch.backup.postgresql.load.naming import default_name, restored_extensions
 from matriarch.backup.postgresql.load.request import RestoreRequest
 from matriarch.backup.postgresql.logical.postgres_database import POSTGRES
-from matriarch.backup.postgresql.recovery.plan import RecoveryPlan, require_sound
-from matriarch.backup.postgresql.wal_archive.restorable import base_of, read_archive
+from matriarch.backup.postgresql.recovery.plan import RecoveryPlan, plan_recovery, require_sound
+from matriarch.backup.postgresql.wal_archive.restorable import require_route
 from matriarch.common.cancellation import StopFlag, in_thread
 from matriarch.common.errors import Corrupt, MatriarchError, Refused
 from matriarch.common.progress import ProgressTracker
 from matriarch.common.reasons import Reason
 from matriarch.decide.backup.failed_checks import Depth
-from matriarch.decide.restore.pitr import LATEST, Route, route
-from matriarch.decide.verdict import Verdict
+from matriarch.decide.restore.pitr import LATEST, Route
 from matriarch.jobs.drill_spec import DrillResult, DrillTask
-from matriarch.jobs.spec import JobSpec, RestoreTask
+from matriarch.jobs.spec import JobSpec, RecoveryTarget, RestoreTask
 from matriarch.postgres.lsn import SEGMENT_SIZE, format_lsn, parse_lsn, segment_name
 from matriarch.repository import failed_checks, manifest_reader, names
 from matriarch.repository.crypto.keys import Kek
@@ -107,8 +106,8 @@ async def _drill(
     clock.step("Checking")
     opened = await open_backup(store, source.keys, task)
     if task.method == "physical":
-        wal = await in_thread(lambda: _find_route(source, task, store, opened)) if task.archive else None
-        plan = RecoveryPlan(opened, LATEST, None, wal)
+        plan = await in_thread(lambda: _plan(source, task, store, opened))
+        wal = plan.route
         await restore_files(source, plan, place)
         clock.step("Replaying")
         async with failed_checks.recording_failure(store, opened.manifest, Depth.DRILL):
@@ -178,32 +177,38 @@ async def open_backup(store: Store, keys: tuple[Kek, ...], task: DrillTask) -> O
     return opened
 
 
-def _find_route(source: RecoverySource, task: DrillTask, store: Store, opened: OpenedManifest) -> Route:
-    """Return the WAL route to the end of the archive. This runs before anything is restored.
+def _plan(source: RecoverySource, task: DrillTask, store: Store, opened: OpenedManifest) -> RecoveryPlan:
+    """Plan the recovery as a Restore does, but accept no gap at the end of the archive.
 
     The cluster uploads in parallel, so a gap near the end may be filled moments later. Raises Refused (WalMissing) if
     a gap persists, or if the archive ends before the position that the cluster reports as archived.
     """
     until = time.monotonic() + task.gap_patience
-    system = int(opened.body.origin.system_identifier)
+    target = RecoveryTarget(kind="latest" if task.archive else "backup")
     while True:
         source.stop.check()
-        found = route(base_of(opened.body), read_archive(store, source.keys, system), LATEST)
-        wrong = found.message if isinstance(found, Verdict) else _missing_wal_message(found, task.archived_to)
-        if not isinstance(found, Verdict) and wrong is None:
-            return found
-        if time.monotonic() >= until:
-            raise Refused(wrong or "", reason=found.reason if isinstance(found, Verdict) else Reason.WAL_MISSING)
+        try:
+            plan = plan_recovery(
+                store, opened.body.name, source.keys, target, allow_unencrypted=task.allow_unencrypted, waits=False
+            )
+            if plan.archive is not None:
+                _require_archived(require_route(plan.archive, opened.body, LATEST), task.archived_to)
+        except Refused as error:
+            if error.reason != Reason.WAL_MISSING or time.monotonic() >= until:
+                raise
+        else:
+            return plan
         source.stop.sleep(min(_GAP_POLL, task.gap_patience))
 
 
-def _missing_wal_message(found: Route, archived_to: str | None) -> str | None:
+def _require_archived(found: Route, archived_to: str | None) -> None:
     if archived_to is None or found.end >= parse_lsn(archived_to):
-        return None
+        return
     missing = segment_name(found.timeline, found.end // SEGMENT_SIZE * SEGMENT_SIZE)
-    return (
+    raise Refused(
         f"The archive ends at {format_lsn(found.end)} on timeline {found.timeline}, but the cluster reports "
-        f"WAL archived up to {archived_to}: {missing} is missing, as is all later WAL."
+        f"WAL archived up to {archived_to}: {missing} is missing, as is all later WAL.",
+        reason=Reason.WAL_MISSING,
     )
 
 

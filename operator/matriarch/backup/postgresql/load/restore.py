@@ -54,6 +54,7 @@ from matriarch.decide.backup.failed_checks import Depth
 from matriarch.jobs.result import RestoreResult
 from matriarch.jobs.spec import RestoreTask
 from matriarch.repository import failed_checks
+from matriarch.repository.inventory import check_before_restore
 from matriarch.repository.manifest import OpenedManifest
 from matriarch.repository.manifest_body import Database, Table
 from matriarch.repository.manifest_reader import find_trusted, require_engine
@@ -90,9 +91,7 @@ async def restore(request: RestoreRequest) -> RestoreResult:
             "or rolled back.",
             reason=Reason.MANIFEST_CORRUPT,
         )
-    await asyncio.to_thread(
-        failed_checks.check_before_restore, request.store, opened.manifest, is_latest=task.backup == "latest"
-    )
+    await asyncio.to_thread(check_before_restore, request.store, opened.manifest, is_latest=task.backup == "latest")
     recording = failed_checks.recording_failure(request.store, opened.manifest, Depth.RESTORE)
     async with recording if request.is_managed else contextlib.nullcontext():
         with blaming_locale_fallback(request.tracker.warnings):

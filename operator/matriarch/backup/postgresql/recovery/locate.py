@@ -10,16 +10,16 @@ import re
 import time
 from dataclasses import replace
 from datetime import datetime, timedelta
-from functools import cached_property
 
+from matriarch.backup.postgresql.recovery.backup_choice import choose_backup
 from matriarch.backup.postgresql.wal_archive.keyring import Keyring
 from matriarch.backup.postgresql.wal_archive.point_records import RecordName, list_records
-from matriarch.backup.postgresql.wal_archive.restorable import choose_backup, read_archive, require_route
+from matriarch.backup.postgresql.wal_archive.restorable import ArchiveReader, end_of, require_route
 from matriarch.backup.postgresql.wal_archive.wal_repository import WalRepository
 from matriarch.common.errors import Corrupt, Refused
 from matriarch.common.jsonclass import decode
 from matriarch.common.reasons import Reason
-from matriarch.decide.restore.pitr import LATEST, Archive, Route, Target, Written
+from matriarch.decide.restore.pitr import LATEST, Route, Target, Written
 from matriarch.decide.topology.members import COORDINATOR
 from matriarch.jobs.locate_spec import PAGE, Located, LocateTask, MemberPosition, PointRecord, pack
 from matriarch.jobs.result import Result
@@ -27,6 +27,7 @@ from matriarch.jobs.runner import Job
 from matriarch.postgres.lsn import parse_lsn
 from matriarch.repository.catalog import read_catalog
 from matriarch.repository.folders import folders_of_name
+from matriarch.repository.manifest_index import ManifestIndex
 from matriarch.repository.names import timestamp
 from matriarch.repository.stores.factory import open_store
 
@@ -46,10 +47,7 @@ class MemberFolder:
         self.system = system
         self.path = f"{job.spec.cluster.namespace}/{job.spec.cluster.name}-{member}-{system}"
         self.store = open_store(job.spec.required_store.below(self.path), job.stop)
-
-    @cached_property
-    def archive(self) -> Archive:
-        return read_archive(self.store, self._job.keys, int(self.system))
+        self._archive = ArchiveReader(self.store, job.keys, int(system))
 
     def read_record(self, name: RecordName) -> PointRecord:
         keyring = Keyring(self._job.keys, time.time)
@@ -62,12 +60,13 @@ class MemberFolder:
     def plan(self, before: Target, target: Target, position: MemberPosition | None = None) -> tuple[str, Route]:
         """Return a source for `Located` that ended by `before`, and its route. Raises Refused unless it has one."""
         try:
-            body = choose_backup(self.store, self._job.keys, before, self.archive)[0].body
-            route = require_route(self.archive, body, target, torn=True)
+            body = choose_backup(self.store, self._job.keys, before, self._archive.since)[0].body
+            archive = self._archive.since(end_of(body))
+            route = require_route(archive, body, target, torn=True)
         except Refused as error:
             raise Refused(f"{self.path}: {error}", reason=error.reason) from error
         written = Written(position.timeline, parse_lsn(position.end)) if position and position.timeline else None
-        if written is not None and not route.holds(written, self.archive):
+        if written is not None and not route.holds(written, archive):
             lacks = route.lacks or "the WAL of the restore point"
             raise Refused(f"The archive in {self.path} lacks {lacks}.", reason=Reason.WAL_MISSING)
         return f"{self.member} {self.system} {body.id}", route
@@ -104,7 +103,8 @@ def _locate_cluster(job: Job, task: LocateTask) -> Located:
 
 def _folders(job: Job, member: str) -> list[MemberFolder]:
     found = folders_of_name(job.store, job.spec.cluster.namespace, f"{job.spec.cluster.name}-{member}")
-    return [MemberFolder(job, member, path.rpartition("-")[2]) for path, summary in found.items() if summary.backups]
+    folders = (MemberFolder(job, member, path.rpartition("-")[2]) for path in found)
+    return [folder for folder in folders if any(folder.store.list("manifests"))]
 
 
 def _first_member(job: Job, task: LocateTask) -> MemberFolder:
@@ -123,7 +123,7 @@ def _first_member(job: Job, task: LocateTask) -> MemberFolder:
             reason=Reason.BACKUP_NOT_FOUND,
         )
     if len(found) > 1:
-        ends = [max((m.body.finished for m in read_catalog(f.store).manifests), default="?") for f in found[-4:]]
+        ends = [max((m.body.finished for m in ManifestIndex(f.store).recent()), default="?") for f in found[-4:]]
         listed = ", ".join(f"{f.path} (last backup {end})" for f, end in zip(found[-4:], ends, strict=True))
         raise Refused(
             f"{len(found)} clusters were named {parent}. Also set source.store.cluster to one of: {listed}.",

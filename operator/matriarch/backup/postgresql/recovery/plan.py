@@ -1,7 +1,7 @@
 """Plan a recovery: choose the backup, and check that it and the WAL archive reach the recovery target.
 
 Every check that can refuse a recovery runs here, before anything is changed. It reads the manifests, maps and pack
-listings of the backup chain, the WAL listing and the timeline histories, but no data.
+listings of the backup chain, and the listing and histories of the WAL after it, but no data.
 """
 
 from __future__ import annotations
@@ -14,8 +14,15 @@ from datetime import UTC
 from matriarch.backup.postgresql.installed_tools import require_tool
 from matriarch.backup.postgresql.recovery import restore as physical_restore
 from matriarch.backup.postgresql.recovery import unpacking
+from matriarch.backup.postgresql.recovery.backup_choice import choose_backup
 from matriarch.backup.postgresql.wal_archive.listing import read_listing
-from matriarch.backup.postgresql.wal_archive.restorable import base_of, choose_backup, read_archive, require_route
+from matriarch.backup.postgresql.wal_archive.restorable import (
+    ArchiveReader,
+    base_of,
+    end_of,
+    read_archive,
+    require_route,
+)
 from matriarch.common.errors import Corrupt, Refused
 from matriarch.common.reasons import Reason
 from matriarch.decide.restore.pitr import LATEST, Archive, Route, Target, Written, expected_end, route
@@ -23,6 +30,7 @@ from matriarch.decide.restore.recovery_window import BaseBackup
 from matriarch.decide.verdict import Verdict
 from matriarch.jobs.spec import RecoveryTarget, WalPoint
 from matriarch.postgres.lsn import SEGMENT_SIZE, format_lsn, parse_lsn
+from matriarch.postgres.timeline import WalPosition
 from matriarch.postgres.version import VERSIONS
 from matriarch.repository.crypto.keys import Kek
 from matriarch.repository.manifest import OpenedManifest
@@ -49,6 +57,10 @@ class RecoveryPlan:
     choice: str = ""
     whole: int | None = None
     may_end_early: bool = False  # The target is `latest`, and no running source has confirmed the end of the archive.
+
+    @property
+    def gap_note(self) -> str:
+        return self.route.gap_note if self.route is not None else ""
 
     @property
     def wal(self) -> int:
@@ -80,23 +92,23 @@ def plan_recovery(
     written: WalPoint | None = None,
     pause: Callable[[float], None] = time.sleep,
     check_only: bool = False,
+    waits: bool = True,
 ) -> RecoveryPlan:
     """Choose the backup and plan its recovery to the target `moment`.
 
     `wanted` is any form of a backup id, or `latest` for the newest good backup that ended before the target. `pause` is
     used to wait for an upload in progress to fill a gap in the archive. With `check_only`, recovery will run in another
-    Job, whose image is chosen by the backup's version.
+    Job, whose image is chosen by the backup's version. A caller that retries by itself turns off `waits`.
 
     Raises Refused, Corrupt or Unavailable, each with advice on what to do.
     """
     target = target_of(moment)
     store.check()
-    archive = None
+    reader = ArchiveReader(store, keys)
     name = wanted
     choice = ""
     if wanted == "latest":
-        archive = read_archive(store, keys) if moment.kind != "backup" else None
-        found, choice = choose_backup(store, keys, target, archive or Archive(histories={}, segments={}))
+        found, choice = choose_backup(store, keys, target, _no_archive if moment.kind == "backup" else reader.since)
         name = found.body.file
     opened = physical_restore.find(store, name, keys, allow_unencrypted)
     require_sound(opened, manifest_sha256)
@@ -105,11 +117,13 @@ def plan_recovery(
     if moment.kind == "backup":
         return RecoveryPlan(opened, target, None, None)
     known = _written(written) if written is not None else None
-    end = time.monotonic() + HOLE_WAIT
-    archive = archive or read_archive(store, keys, int(opened.body.origin.system_identifier))
+    end = time.monotonic() + (HOLE_WAIT if waits else 0)
+    since = end_of(opened.body)
+    system = int(opened.body.origin.system_identifier)
+    archive = reader.since(since) if wanted == "latest" else read_archive(store, keys, system, since)
     while _may_be_uploading(store, archive, opened, target, known) and time.monotonic() < end:
         pause(_LOOK)
-        archive = read_archive(store, keys, int(opened.body.origin.system_identifier))
+        archive = read_archive(store, keys, system, since)
     led = route(base_of(opened.body), archive, target, known, torn=True)
     holds = known is not None and isinstance(led, Route) and led.holds(known, archive)
     # A live source still has the missing WAL, so do not accept losing it.
@@ -127,6 +141,10 @@ def plan_recovery(
     if whole is None and way.is_complete_at(target):
         whole = way.end
     return RecoveryPlan(opened, target, archive, way, choice, whole, may_end_early)
+
+
+def _no_archive(_: WalPosition) -> Archive:
+    return Archive(histories={}, segments={})
 
 
 def require_sound(opened: OpenedManifest, manifest_sha256: str | None) -> None:
@@ -149,7 +167,7 @@ def _is_behind(way: Route, source: Written, archive: Archive) -> bool:
     """Return whether the source has WAL that is not yet archived. After a failover, that may be its whole timeline."""
     if way.timeline == source.timeline:
         return way.end < source.lsn
-    return all(timeline < source.timeline for timeline, _ in archive.segments)
+    return max({way.timeline, *archive.stored.timelines}) < source.timeline
 
 
 def _may_be_uploading(
@@ -166,7 +184,7 @@ def _may_be_uploading(
     there = route(made, archive, Target("immediate"))
     if isinstance(there, Verdict) or not there.lacks:
         return False
-    return (store.now() - max(archive.segments.values())).total_seconds() < HOLE_WAIT
+    return (store.now() - (archive.last_upload or made.finished)).total_seconds() < HOLE_WAIT
 
 
 def early_end_message(found: Route, made: BaseBackup) -> str:
@@ -189,9 +207,10 @@ def await_archived(
 ) -> bool:
     """Wait until the segment that ends at `written` is archived. Return False on timeout."""
     wanted = _written(written)
+    since = WalPosition(wanted.timeline, wanted.lsn)
     end = time.monotonic() + within
     store.check()
-    while (wanted.timeline, (wanted.lsn - 1) // SEGMENT_SIZE) not in read_listing(store).segments:
+    while (wanted.timeline, (wanted.lsn - 1) // SEGMENT_SIZE) not in read_listing(store, since).segments:
         if time.monotonic() > end:
             return False
         pause(_LOOK)

@@ -50,6 +50,8 @@ def copy(config: ArchiveConfig, system: str, directory: Path, tracker: ProgressT
     way = plan_recovery(
         store, "latest", keys, RecoveryTarget(kind="latest"), allow_unencrypted=not keys, pause=stop.sleep
     )
+    if way.choice:
+        print(f"warning: {way.choice}", file=sys.stderr, flush=True)
     physical_restore.restore(
         physical_restore.PhysicalRestoreRequest(
             store=store,

@@ -62,7 +62,9 @@ async def recover(job: Job, task: RecoverTask) -> RecoverResult:
             return done
         job.tracker.step("Checking")
         way = await asyncio.to_thread(plan_task, job, job.store, task)
-        evidence = await asyncio.to_thread(later_writes.find_evidence, job.store) if way.may_end_early else None
+        evidence = None
+        if way.may_end_early:
+            evidence = await asyncio.to_thread(later_writes.find_evidence, job.store, way.opened.body)
         await in_thread(lambda: _remove_leftovers(new))
         await restore_files(source, way, place, reuse=pgdata if task.replaces and pgdata.is_dir() else None)
         job.tracker.step("Replaying", bytes_total=way.wal)
@@ -163,8 +165,10 @@ async def _replay_to_target_or_end(way: RecoveryPlan, new: Path, run: Callable[[
     """Replay to the target. If PostgreSQL runs out of WAL first, accept the end of WAL where that is equivalent."""
     try:
         return await run()
-    except NotReached:
+    except NotReached as error:
         if not retarget_to_end(new, way):
+            if way.route is not None and way.route.lacks:
+                raise Refused(f"{error}{way.gap_note}", reason=error.reason) from error
             raise
     replayed = await run()
     # The last record before a gap continues into the missing segment, so replay ends slightly before an LSN there.

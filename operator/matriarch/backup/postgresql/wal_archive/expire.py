@@ -7,9 +7,10 @@ persistent state. Every step is repeatable, and the next run can continue after 
 from __future__ import annotations
 
 import json
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, replace
 from datetime import timedelta
+from itertools import chain
 
 from matriarch.backup.postgresql.wal_archive.listing import ArchivedFile, Listing, read_listing
 from matriarch.decide.backup.wal_retention import (
@@ -28,9 +29,9 @@ from matriarch.repository import catalog, integrity, names, ownership, sharing
 from matriarch.repository.catalog import Catalog
 from matriarch.repository.crypto.format import canonical
 from matriarch.repository.crypto.keys import Kek
-from matriarch.repository.inventory import DefectKind, StoredBackup, inspect_backups
+from matriarch.repository.inventory import DefectKind, StoredBackup, read_inventory
 from matriarch.repository.spec import ExpectedStore
-from matriarch.repository.stores.base import Store
+from matriarch.repository.stores.base import Store, delete_all
 
 MARK = "expire/wal.json"
 AT_ONCE = 20_000  # Maximum number of files deleted in one run.
@@ -49,10 +50,13 @@ class ArchiveSnapshot:
     def turn(self) -> ExpiryAction:
         return next_step(self.plan, self.mark, self.archive)
 
-    def size(self, texts: Iterable[str]) -> int:
-        """Return the stored size in bytes of the named files."""
-        wanted = set(texts)
-        return sum(s.size for s in self.listing.files if s.name.text in wanted)
+
+@dataclass(frozen=True, slots=True)
+class _WalFacts:
+    listing: Listing
+
+    def __iter__(self) -> Iterator[WalFact]:
+        return map(_wal_fact, chain(self.listing.segment_files, self.listing.others))
 
 
 def _fact(backup: StoredBackup) -> PhysicalFact:
@@ -82,12 +86,13 @@ def plan_expiry(
     expected: ExpectedStore | None = None,
     elsewhere: Iterable[int] = (),
     uid: str = "",
+    name_all: bool = False,
 ) -> ArchiveSnapshot:
     """Inspect the store and plan the expiry, without changing anything.
 
     `expected` is what the store should contain. `elsewhere` holds the start LSNs of backups in other stores. `uid` is
     the UID of the cluster, or empty for a manual run. Raises MatriarchError if the store is unavailable or is not a
-    cluster's prefix.
+    cluster's prefix. The plan names only the files that one run deletes, unless `name_all` is set.
     """
     store.check()
     ownership.require_cluster(store)
@@ -99,14 +104,15 @@ def plan_expiry(
         for e in store.list("running")
         if now - e.modified <= catalog.STALE_AFTER
     )
-    known = catalog.read_catalog(store)
+    inventory = read_inventory(store, keys)
+    known = inventory.catalog
+    backups = inventory.backups
     done = {m.body.id for m in known.manifests}  # A marker can outlive its backup if the writer may not delete.
-    lost = integrity.find_losses(store, known, expected, listing.segment_names) if expected is not None else ()
-    backups = tuple(inspect_backups(store, known, keys))
+    lost = integrity.find_losses(store, known, expected, listing.has_segment) if expected is not None else ()
     archive = Archive(
         now=now,
         backups=tuple(_fact(backup) for backup in backups if backup.manifest.body.physical is not None),
-        files=tuple(_wal_fact(s) for s in listing.files),
+        files=_WalFacts(listing),
         running=tuple(r for r in running if r not in done),
         broken=tuple(b.key for b in known.broken),
         elsewhere=tuple(elsewhere),
@@ -114,13 +120,14 @@ def plan_expiry(
         shared=sharing.shared(store, uid, now),
         remembered=expected.wal if expected is not None else None,
     )
-    return ArchiveSnapshot(archive, plan_wal(archive, window), _read_mark(store), listing, known, backups)
+    plan = plan_wal(archive, window, None if name_all else AT_ONCE)
+    return ArchiveSnapshot(archive, plan, _read_mark(store), listing, known, backups)
 
 
 def _wal_fact(stored: ArchivedFile) -> WalFact:
     name = stored.name
     end = None if name.kind == "history" else segment_start(name.text) + SEGMENT_SIZE
-    return WalFact(name.timeline, end, name.text, stored.modified)
+    return WalFact(name.timeline, end, name.text, stored.modified, stored.key, stored.size)
 
 
 def _read_mark(store: Store) -> Mark | None:
@@ -143,11 +150,7 @@ def apply_expiry(store: Store, snapshot: ArchiveSnapshot) -> ExpiryAction:
     elif turn.step is WalRetentionStep.MARK:
         store.put(MARK, canonical({"format": 1, "before": format_lsn(snapshot.plan.before)}))
     elif turn.step is WalRetentionStep.DELETE:
-        turn = replace(turn, gone=turn.gone[:AT_ONCE])
-        where: dict[str, list[str]] = {}
-        for stored in snapshot.listing.files:
-            where.setdefault(stored.name.text, []).append(stored.key)
-        for text in turn.gone:
-            for key in where[text]:
-                store.delete(key)
+        turn = replace(turn, files=turn.files[:AT_ONCE])
+        delete_all(store, (file.key for file in turn.files if file.end is not None))
+        delete_all(store, (file.key for file in turn.files if file.end is None))  # A history outlives its WAL.
     return turn

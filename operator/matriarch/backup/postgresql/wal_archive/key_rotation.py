@@ -10,22 +10,25 @@ from __future__ import annotations
 import contextlib
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass
+from itertools import chain
 from typing import Any
 
 from matriarch.backup.postgresql.wal_archive import objects
 from matriarch.backup.postgresql.wal_archive.idle_record import IDLE_RECORD
 from matriarch.backup.postgresql.wal_archive.listing import read_listing
 from matriarch.backup.postgresql.wal_archive.names import ENCRYPTED, WalName
-from matriarch.backup.postgresql.wal_archive.point_records import list_records
+from matriarch.backup.postgresql.wal_archive.point_records import stream_records
 from matriarch.backup.postgresql.wal_archive.wal_repository import system_of
 from matriarch.common.errors import Corrupt, Refused
+from matriarch.common.workers import map_ahead
 from matriarch.repository import catalog, ownership
 from matriarch.repository.crypto.format import Header, canonical
 from matriarch.repository.crypto.keys import Dek, Kek, has_slot, open_slots
 from matriarch.repository.manifest_reader import added_slots, has_added_slot, slot_key, with_store_salt
-from matriarch.repository.stores.base import ObjectExists, Store, read_head
+from matriarch.repository.stores.base import PARALLEL_REQUESTS, ObjectExists, Store, read_head
 
 _BEGINNING = 2 << 20  # Bytes to read, enough for any header and its slots.
+_WORKERS = PARALLEL_REQUESTS // 2  # Headers are read while slots are added.
 
 
 @dataclass(frozen=True, slots=True)
@@ -48,8 +51,12 @@ def list_data_keys(store: Store) -> Iterator[DataKeyEntry]:
     ownership.require_cluster(store)
     known = catalog.read_catalog(store)
     yield from _broken(known)
-    for what, dek_id, own, _ in _each(store, known):
-        yield DataKeyEntry(what, dek_id, _ids(store, dek_id, own))
+
+    def describe(data_key: Each) -> DataKeyEntry:
+        what, dek_id, own, _ = data_key
+        return DataKeyEntry(what, dek_id, _ids(store, dek_id, own))
+
+    yield from map_ahead(describe, _each(store, known), _WORKERS)
 
 
 def rotate(
@@ -76,8 +83,9 @@ def rotate(
     known = catalog.read_catalog(store)  # Read it once, so that unreadable manifests are reported and not skipped.
     new = with_store_salt(store, new)
     done = list(_broken(known))
-    for what, dek_id, own, prove in _each(store, known):
-        progress()
+
+    def rotate_one(data_key: Each) -> DataKeyEntry:
+        what, dek_id, own, prove = data_key
         error = ""
         try:
             if not look:
@@ -85,7 +93,11 @@ def rotate(
             prove(_open(store, what, dek_id, own, (new,)))
         except (Refused, Corrupt) as failure:
             error = str(failure)
-        done.append(DataKeyEntry(what, dek_id, _ids(store, dek_id, own), error))
+        return DataKeyEntry(what, dek_id, _ids(store, dek_id, own), error)
+
+    for entry in map_ahead(rotate_one, _each(store, known), _WORKERS):
+        progress()
+        done.append(entry)
     return done
 
 
@@ -112,18 +124,23 @@ def _each(store: Store, known: catalog.Catalog) -> Iterator[Each]:
 
         yield manifest.body.name, encryption.dek, encryption.slots, prove
     seen: set[str] = set()
-    files = [*((s.key, s.name) for s in read_listing(store).files), *list_records(store).items()]
+    files = chain(((s.key, s.name) for s in read_listing(store).files), stream_records(store))
     if store.size(idle := IDLE_RECORD.key(encrypted=True)):
-        files.append((idle, IDLE_RECORD))
-    encrypted = [(key, file) for key, file in files if key.endswith(ENCRYPTED)]
-    system = system_of(store) if encrypted else 0
-    for key, file in encrypted:
-        peeked = objects.peek(file, read_head(store, key, _BEGINNING))
+        files = chain(files, [(idle, IDLE_RECORD)])
+    encrypted = (file for key, file in files if key.endswith(ENCRYPTED))
+    system = 0
+
+    def read_header(file: WalName) -> tuple[WalName, bytes]:
+        return file, read_head(store, file.key(encrypted=True), _BEGINNING)
+
+    for file, head in map_ahead(read_header, encrypted, _WORKERS):
+        system = system or system_of(store)
+        peeked = objects.peek(file, head)
         if peeked.header.dek_id in seen:
             continue
         seen.add(peeked.header.dek_id)
 
-        def trust(dek: Dek, name: WalName = file, header: Header = peeked.header) -> None:
+        def trust(dek: Dek, name: WalName = file, header: Header = peeked.header, system: int = system) -> None:
             objects.authenticate_header(name, header, dek, system)
 
         yield f"WAL from {file}", peeked.header.dek_id, peeked.slots, trust

@@ -2,21 +2,29 @@
 
 from __future__ import annotations
 
+import heapq
+import re
 import time
-from collections.abc import Iterator
+from array import array
+from collections.abc import Container, Iterator
 from dataclasses import dataclass
 from datetime import datetime
+from itertools import takewhile
 
 from matriarch.backup.postgresql.wal_archive.keyring import Keyring
 from matriarch.backup.postgresql.wal_archive.names import ENCRYPTED, PLAIN, WalName, parse
 from matriarch.backup.postgresql.wal_archive.wal_repository import WalRepository, system_of
 from matriarch.common.errors import Corrupt, Refused
 from matriarch.common.reasons import Reason
-from matriarch.postgres.lsn import SEGMENT_SIZE
-from matriarch.postgres.timeline import Switch, parse_history
+from matriarch.decide.restore.segment_ranges import SegmentRanges
+from matriarch.postgres.lsn import SEGMENT_SIZE, segment_name
+from matriarch.postgres.timeline import Switch, WalPosition, history_file, parse_history
 from matriarch.repository.crypto.keys import Kek
 from matriarch.repository.spec import ClusterIdentity
-from matriarch.repository.stores.base import Store
+from matriarch.repository.stores.base import Entry, Store
+
+_SEGMENT_KEY = re.compile(r"wal/(?!0{8})([0-9A-F]{8})/\1([0-9A-F]{8})0{6}([0-9A-F]{2})\.zst(\.enc)?")
+_MAX_SIZE = (1 << 32) - 1
 
 
 @dataclass(frozen=True, slots=True)
@@ -29,50 +37,98 @@ class ArchivedFile:
     modified: datetime
 
 
-@dataclass(frozen=True, slots=True)
 class Listing:
-    files: tuple[ArchivedFile, ...]
-    strange: tuple[str, ...]
-    """Unrecognized keys under wal/. They are reported but never deleted."""
+    """The files of an archive. A segment takes 13 bytes here, and becomes an `ArchivedFile` only on request."""
+
+    def __init__(self) -> None:
+        self.segments = SegmentRanges()
+        self.others: list[ArchivedFile] = []
+        """Histories, partial segments, backup labels, and the second form of a segment that is stored in both."""
+        self.strange: list[str] = []
+        """Unrecognized keys under wal/. They are reported but never deleted."""
+        self._sizes = array("I")
+        self._encrypted = bytearray()
+
+    def add(self, entry: Entry) -> None:
+        match = _SEGMENT_KEY.fullmatch(entry.key)
+        if match and self.segments.add(int(match[1], 16), int(match[2] + match[3], 16), entry.modified):
+            self._sizes.append(min(entry.size, _MAX_SIZE))
+            self._encrypted.append(bool(match[4]))
+        elif (name := name_in_key(entry.key)) is not None:
+            self.others.append(ArchivedFile(name, entry.key, entry.size, entry.modified))
+        else:
+            self.strange.append(entry.key)
+
+    @property
+    def count(self) -> int:
+        return len(self._sizes) + len(self.others)
+
+    @property
+    def stored_bytes(self) -> int:
+        return sum(self._sizes) + sum(file.size for file in self.others)
+
+    @property
+    def files(self) -> Iterator[ArchivedFile]:
+        return heapq.merge(self.segment_files, self.others, key=lambda file: file.key)
 
     @property
     def segment_files(self) -> Iterator[ArchivedFile]:
-        return (s for s in self.files if s.name.kind == "segment")
+        for each in self.segments.ranges:
+            for position, number in enumerate(range(each.first, each.end), each.position):
+                yield self._file(each.timeline, number, position)
 
     @property
-    def segments(self) -> dict[tuple[int, int], datetime]:
-        """Return (timeline, segment number) → the time when the store received the segment."""
-        return {(s.name.timeline, s.name.start // SEGMENT_SIZE): s.modified for s in self.segment_files}
+    def last_segment(self) -> ArchivedFile | None:
+        return next((self.segment(*key) for key in self.segments.newest_first()), None)
 
-    @property
-    def segment_names(self) -> frozenset[str]:
-        return frozenset(s.name.text for s in self.segment_files)
+    def segment(self, timeline: int, number: int) -> ArchivedFile:
+        (found,) = self.segments.between(timeline, number, number + 1)
+        return self._file(timeline, number, found.position)
+
+    def has_segment(self, text: str) -> bool:
+        name = parse(text)
+        return (
+            name is not None and name.kind == "segment" and (name.timeline, name.start // SEGMENT_SIZE) in self.segments
+        )
+
+    def _file(self, timeline: int, number: int, position: int) -> ArchivedFile:
+        name = WalName(segment_name(timeline, number * SEGMENT_SIZE), "segment")
+        key = name.key(encrypted=bool(self._encrypted[position]))
+        return ArchivedFile(name, key, self._sizes[position], self.segments.time_at(position))
 
 
-def read_listing(store: Store) -> Listing:
-    files = []
-    strange = []
-    for entry in store.list("wal"):
-        text = entry.key.rpartition("/")[2]
-        name = parse(text.removesuffix(ENCRYPTED) if text.endswith(ENCRYPTED) else text.removesuffix(PLAIN))
-        if name is not None and entry.key in (name.key(encrypted=True), name.key(encrypted=False)):
-            files.append(ArchivedFile(name, entry.key, entry.size, entry.modified))
-        else:
-            strange.append(entry.key)
-    return Listing(tuple(files), tuple(strange))
+def name_in_key(key: str) -> WalName | None:
+    name = parse(key.rpartition("/")[2].removesuffix(ENCRYPTED).removesuffix(PLAIN))
+    return name if name is not None and key in (name.key(encrypted=True), name.key(encrypted=False)) else None
+
+
+def read_listing(store: Store, since: WalPosition | None = None) -> Listing:
+    """List the archive. With `since`, list only that timeline's history and later WAL, and all later timelines."""
+    listing = Listing()
+    after = ""
+    if since is not None:
+        folder = f"wal/{since.timeline:08X}"
+        after = f"{folder}/{segment_name(since.timeline, max(since.lsn - 1, 0))}"
+        history = f"{folder}/{history_file(since.timeline)}"
+        if since.timeline > 1:
+            for entry in takewhile(lambda entry: entry.key.startswith(history), store.list(folder, after=history)):
+                listing.add(entry)
+    for entry in store.list("wal", after=after):
+        listing.add(entry)
+    return listing
 
 
 def histories(
-    store: Store, listing: Listing, keys: tuple[Kek, ...], system: int | None = None
+    store: Store, listing: Listing, keys: tuple[Kek, ...], system: int | None = None, skip: Container[str] = ()
 ) -> tuple[dict[int, tuple[Switch, ...]], dict[int, Refused | Corrupt]]:
     """Return the full history of each timeline, and the error for each history that cannot be read.
 
     If `system` is None, it is taken from the prefix's owner marker. Raises Unavailable, or Corrupt if that marker is
-    damaged.
+    damaged. The keys in `skip` are not read.
     """
     found: dict[int, tuple[Switch, ...]] = {}
     unread: dict[int, Refused | Corrupt] = {}
-    files = [s for s in listing.files if s.name.kind == "history"]
+    files = [s for s in listing.others if s.name.kind == "history" and s.key not in skip]
     if not files:
         return found, unread
     system = system_of(store) if system is None else system

@@ -18,10 +18,10 @@ from matriarch.decide.backup.wal_retention import ExpiryAction, WalRetentionStep
 from matriarch.jobs.result import MAX_DEFECTS, BaseResult, GapResult, MaintenanceResult, Result, WalResult
 from matriarch.jobs.runner import Job
 from matriarch.jobs.spec import MaintenanceTask
-from matriarch.postgres.lsn import format_lsn, parse_lsn
+from matriarch.postgres.lsn import SEGMENT_SIZE, format_lsn, parse_lsn, segment_name
 from matriarch.repository import catalog, integrity, manifest_reader, ownership, sharing
 from matriarch.repository.crypto.keys import Kek
-from matriarch.repository.inventory import StoredBackup, inspect_backups
+from matriarch.repository.inventory import StoredBackup, read_inventory
 from matriarch.repository.names import timestamp
 from matriarch.repository.spec import ExpectedStore
 from matriarch.repository.stores.base import Store
@@ -42,14 +42,15 @@ def maintain_store(store: Store, keys: tuple[Kek, ...], task: MaintenanceTask, u
     if uid:
         sharing.write_note(store, uid)
     if not task.wal:
-        known = catalog.read_catalog(store)
+        inventory = read_inventory(store, keys)
+        known = inventory.catalog
         lost = integrity.find_losses(store, known, task.expected)
         return MaintenanceResult(
             backups=len(known.manifests),
             head=integrity.head(store, known, task.expected.head),
             lost=lost,
             other_keys=manifest_reader.count_missing_keys(store, known, keys),
-            defects=_defects(tuple(inspect_backups(store, known, keys)), task.expected),
+            defects=_defects(inventory.backups, task.expected),
         )
     snapshot = expire.plan_expiry(
         store,
@@ -117,24 +118,22 @@ def _wal(snapshot: ArchiveSnapshot, turn: ExpiryAction, task: MaintenanceTask, f
     gaps = _gaps(found)
     oldest = next((m.body for m in reversed(snapshot.known.manifests) if m.body.physical is not None), None)
     plan = snapshot.plan
-    files = snapshot.listing.files
-    deleted = turn.gone if task.delete and turn.step is WalRetentionStep.DELETE else ()
-    going = set(plan.gone)
-    taken = set(deleted)
-    left = going - taken
-    kept = [s for s in files if s.name.text not in going]
-    segments = [s.name for s in files if s.name.kind == "segment" and s.name.text not in taken]
+    listing = snapshot.listing
+    deleted = turn.files if task.delete and turn.step is WalRetentionStep.DELETE else ()
+    deleted_names = {file.name for file in deleted}
+    deleted_bytes = sum(file.size for file in deleted)
     # Ask for another run only if the step was taken. If more files remain than one run deletes, the next continues.
     again = _rest(turn, snapshot) if task.delete else None
-    newest = max((n.text for n in segments), default=None)  # Names sort by timeline, then by LSN.
+    segments = (segment_name(timeline, number * SEGMENT_SIZE) for timeline, number in listing.segments.newest_first())
+    newest = next((name for name in segments if name not in deleted_names), None)
     return WalResult(
         step=turn.step.value if task.delete else WalRetentionStep.NOTHING.value,
-        going=len(left),
-        going_bytes=snapshot.size(left),
+        going=plan.count - len(deleted),
+        going_bytes=plan.size - deleted_bytes,
         deleted=len(deleted),
-        deleted_bytes=snapshot.size(deleted),
-        kept=len(kept),
-        kept_bytes=sum(s.size for s in kept),
+        deleted_bytes=deleted_bytes,
+        kept=listing.count - plan.count,
+        kept_bytes=listing.stored_bytes - plan.size,
         before=format_lsn(plan.before) if plan.frozen is None else None,
         because=plan.because,
         again=None if again is None else timestamp(again),
@@ -150,7 +149,7 @@ def _wal(snapshot: ArchiveSnapshot, turn: ExpiryAction, task: MaintenanceTask, f
 
 
 def _rest(turn: ExpiryAction, snapshot: ArchiveSnapshot) -> datetime | None:
-    if turn.step is WalRetentionStep.DELETE and len(turn.gone) < len(snapshot.plan.gone):
+    if turn.step is WalRetentionStep.DELETE and len(turn.files) < snapshot.plan.count:
         return snapshot.archive.now
     return turn.until
 

@@ -6,14 +6,16 @@ A record is compressed and encrypted like a WAL file. It holds the cluster's spe
 from __future__ import annotations
 
 import re
+from collections.abc import Iterator
 from dataclasses import dataclass
 from datetime import UTC, datetime
+from itertools import islice, takewhile
 
 from matriarch.backup.postgresql.wal_archive.names import ENCRYPTED, PLAIN, WalName
 from matriarch.jobs.locate_spec import PointRecord
 from matriarch.repository.catalog import Catalog
 from matriarch.repository.names import parse_timestamp
-from matriarch.repository.stores.base import Store
+from matriarch.repository.stores.base import Store, delete_all
 
 FOLDER = "restore-points"
 MAX_DELETED = 50_000  # in one run; about a month of points
@@ -50,9 +52,14 @@ def name_of(record: PointRecord) -> RecordName:
 
 def list_records(store: Store) -> dict[str, RecordName]:
     """Return the records by their keys, oldest first."""
-    keys = sorted(entry.key for entry in store.list(FOLDER))
-    texts = {key: key.removeprefix(f"{FOLDER}/").removesuffix(ENCRYPTED).removesuffix(PLAIN) for key in keys}
-    return {key: RecordName(text, "record") for key, text in texts.items() if _NAME.fullmatch(text)}
+    return dict(stream_records(store))
+
+
+def stream_records(store: Store) -> Iterator[tuple[str, RecordName]]:
+    for entry in store.list(FOLDER):
+        text = entry.key.removeprefix(f"{FOLDER}/").removesuffix(ENCRYPTED).removesuffix(PLAIN)
+        if _NAME.fullmatch(text):
+            yield entry.key, RecordName(text, "record")
 
 
 def expire_records(store: Store, known: Catalog) -> None:
@@ -61,6 +68,6 @@ def expire_records(store: Store, known: Catalog) -> None:
     if not starts or known.broken:
         return
     oldest = min(starts)
-    expired = [key for key, name in list_records(store).items() if name.created < oldest]
-    for key in expired[:-1][:MAX_DELETED]:
-        store.delete(key)
+    earlier = takewhile(lambda record: record[1].created < oldest, stream_records(store))
+    expired = [key for key, _ in islice(earlier, MAX_DELETED + 1)]
+    delete_all(store, expired[:-1])

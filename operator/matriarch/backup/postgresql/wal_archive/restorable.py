@@ -10,34 +10,41 @@ import contextlib
 from collections.abc import Collection, Iterable
 from dataclasses import dataclass, replace
 from datetime import datetime
-from functools import cache
+from functools import cache, partial
 
 from matriarch.backup.postgresql.verify import system_of
 from matriarch.backup.postgresql.wal_archive.idle_record import find_idle_record
-from matriarch.backup.postgresql.wal_archive.listing import Listing, histories, open_reader, read_file, read_listing
+from matriarch.backup.postgresql.wal_archive.listing import (
+    Listing,
+    histories,
+    name_in_key,
+    open_reader,
+    read_file,
+    read_listing,
+)
 from matriarch.backup.postgresql.wal_archive.names import WalName
 from matriarch.backup.postgresql.wal_archive.segment import last_commit
 from matriarch.common.errors import Corrupt, MatriarchError, Refused
-from matriarch.common.reasons import Reason
-from matriarch.decide.restore.base_choice import can_replace, choose, choose_accepting
 from matriarch.decide.restore.pitr import Archive, Route, Target, Written, route
 from matriarch.decide.restore.recovery_window import (
     BaseBackup,
     RecoveryRange,
     RecoveryWindow,
-    Segment,
     merge_periods,
     recovery,
 )
 from matriarch.decide.restore.wal_gaps import WalGap, condition, find_gaps
 from matriarch.decide.verdict import Readiness, Verdict
 from matriarch.postgres.lsn import SEGMENT_SIZE, parse_lsn, segment_name
-from matriarch.postgres.timeline import history_file
-from matriarch.repository import catalog, failed_checks, names
+from matriarch.postgres.timeline import WalPosition, history_file
+from matriarch.repository import catalog, names
 from matriarch.repository.crypto.keys import Kek
-from matriarch.repository.inventory import DefectKind, StoredBackup, check_before_restore, inspect_backups
-from matriarch.repository.manifest import Manifest
+from matriarch.repository.inventory import (
+    StoredBackup,
+    read_inventory,
+)
 from matriarch.repository.manifest_body import Body
+from matriarch.repository.manifest_index import NEIGHBORS, ManifestIndex
 from matriarch.repository.stores.base import Store
 
 
@@ -87,22 +94,50 @@ def base_of(body: Body) -> BaseBackup:
     )
 
 
-def read_archive(store: Store, keys: tuple[Kek, ...], system: int | None = None) -> Archive:
-    """Read the archive's listing and histories.
+def end_of(body: Body) -> WalPosition:
+    """Return the position up to which a backup of either kind has the server's writes."""
+    if body.physical is None:
+        return WalPosition(body.origin.timeline, parse_lsn(body.snapshot_lsn))
+    return WalPosition(body.physical.timeline, parse_lsn(body.physical.stop_lsn))
+
+
+class ArchiveReader:
+    """Lists an archive only as far back as its caller asks, and remembers the result."""
+
+    def __init__(self, store: Store, keys: tuple[Kek, ...], system: int | None = None) -> None:
+        self._read = partial(read_archive, store, keys, system)
+        self._archive: Archive | None = None
+        self._start = WalPosition(0, 0)
+
+    def since(self, position: WalPosition) -> Archive:
+        if self._archive is None or position < self._start:
+            self._archive = self._read(position)
+            self._start = position
+        return self._archive
+
+
+def read_archive(
+    store: Store, keys: tuple[Kek, ...], system: int | None = None, since: WalPosition | None = None
+) -> Archive:
+    """Read the archive's listing and histories. For `since`, see `read_listing`.
 
     `system` is the expected system identifier. If it is None, the prefix's owner marker or its backups supply it.
     """
     idle = find_idle_record(store, keys, system)  # First, so that the listing has all WAL before it.
-    listing = read_listing(store)
+    listing = read_listing(store, since)
     unread: dict[int, Refused | Corrupt] | None = None
     with contextlib.suppress(Corrupt):
         lines, unread = histories(store, listing, keys, system)
     if system is None and (unread is None or unread):
         # One corrupt digit in the owner marker makes every history look foreign, so consult the backups too.
-        named, _ = system_of(store, catalog.read_catalog(store))
-        lines, unread = histories(store, listing, keys, named or 0)
+        lines, unread = histories(store, listing, keys, _system_of_backups(store))
     why = {t: Verdict(Readiness.STALLED, e.reason, _unread(t, e)) for t, e in (unread or {}).items()}
     return Archive(histories=lines, segments=listing.segments, unread=why, idle=idle)
+
+
+def _system_of_backups(store: Store) -> int:
+    index = ManifestIndex(store)
+    return system_of(store, catalog.Catalog.of(index, index.keys[:NEIGHBORS]))[0] or 0
 
 
 def _unread(timeline: int, error: Refused | Corrupt) -> str:
@@ -120,45 +155,6 @@ def require_route(
     if isinstance(found, Verdict):
         raise Refused(found.message, reason=found.reason)
     return found
-
-
-def choose_backup(
-    store: Store, keys: tuple[Kek, ...], target: Target, archive: Archive, *, accept_suspect: bool = False
-) -> tuple[Manifest, str]:
-    """Return the good backup to use for `target`, and a note for the user about that choice. Raises Refused.
-
-    With `accept_suspect`, a backup with bad pages may be chosen if no good backup is known to reach the target.
-    A backup that failed a check is replaced by an earlier one only if WAL supplies all the writes in between.
-    """
-    known = catalog.read_catalog(store)
-    opened = [
-        backup for backup in inspect_backups(store, known, keys) if backup.opens and backup.manifest.body.physical
-    ]
-    good = {b.id for b in opened if b.is_good_except(DefectKind.FAILED_CHECK)}
-    found = {m.body.id: m for m in known.manifests if m.body.physical is not None}
-    bases = {of: replace(base_of(m.body), next_xid=m.next_xid) for of, m in found.items()}
-    suspect = set()
-    if accept_suspect:
-        suspect = {b.id for b in opened if b.is_good_except(DefectKind.FAILED_CHECK, DefectKind.SUSPECT)} - good
-    choice = choose_accepting((bases[of] for of in good), (bases[of] for of in suspect), target, archive)
-    if choice is not None:
-        manifest = found[choice.made.id]
-        failures = failed_checks.read_failures(store, known)
-        if (failure := failures.get(choice.made.id)) is not None:
-            earlier = choose((bases[of] for of in good - failures.keys()), target, archive)
-            if earlier is not None and can_replace(earlier.made, choice.made, target, archive):
-                other = found[earlier.made.id]
-                return other, f"{manifest.body.name} {failure}, so the restore starts from {other.body.name}."
-            check_before_restore(store, manifest, is_latest=True)
-        return manifest, choice.says(manifest.body.name, target)
-    if not found:
-        raise Refused("The store has no complete physical backup.", reason=Reason.BACKUP_NOT_FOUND)
-    first = min(base.finished for base in bases.values())
-    raise Refused(
-        f"No good physical backup ended before {target.value or 'now'}; the first one ended at "
-        f"{first:%Y-%m-%dT%H:%M:%SZ}.",
-        reason=Reason.TARGET_TOO_EARLY if found.keys() & good else Reason.BACKUP_NOT_FOUND,
-    )
 
 
 def restorable(
@@ -180,30 +176,27 @@ def restorable(
     keys = tuple(keys)
     listing = listing or read_listing(store)
     if backups is None:
-        backups = tuple(inspect_backups(store, catalog.read_catalog(store), keys))
+        backups = read_inventory(store, keys).backups
     physical = [backup for backup in backups if backup.manifest.body.physical is not None]
     intact = {b.id for b in physical if b.is_good and b.id not in spoilt}
     good = frozenset(b.id for b in physical if b.id in intact and b.opens)
     bases = [base_of(backup.manifest.body) for backup in physical]
-    segments = [
-        Segment(timeline=timeline, start=number * SEGMENT_SIZE, stored=stored)
-        for (timeline, number), stored in listing.segments.items()
-    ]
-    useless = {(s.name.timeline, s.name.start // SEGMENT_SIZE) for s in listing.segment_files if s.key in damaged}
-    sound = replace(listing, files=tuple(s for s in listing.files if s.key not in damaged))
+    segments = listing.segments
+    bad_files = list(filter(None, map(name_in_key, damaged)))
+    useless = {(name.timeline, name.start // SEGMENT_SIZE) for name in bad_files if name.kind == "segment"}
     try:
-        lines, unread = histories(store, sound, keys, system)
+        lines, unread = histories(store, listing, keys, system, skip=damaged)
     except Corrupt:  # the owner marker is damaged, but the backups name the system too
-        lines, unread = histories(store, sound, keys, system_of(store, catalog.read_catalog(store))[0] or 0)
-    why = {s.name.timeline: "it is damaged" for s in listing.files if s.name.kind == "history" and s.key in damaged}
+        lines, unread = histories(store, listing, keys, _system_of_backups(store), skip=damaged)
+    why = {name.timeline: "it is damaged" for name in bad_files if name.kind == "history"}
     why |= {timeline: str(error) for timeline, error in unread.items()}
     recoverable = recovery(bases, segments, lines, why, useless)
     if physical:
         system = system or int(physical[0].manifest.body.origin.system_identifier)
         recoverable = replace(recoverable, reaches=_end_at_commits(recoverable.reaches, store, listing, keys, system))
     usable = [base for base in bases if base.id in (good if keys else intact)]  # finding a gap needs no key
-    gaps = find_gaps(usable, sound.segments, lines, store.now(), why)
-    return Restorable(recoverable, good, len(segments), listing.strange, backups, gaps)
+    gaps = find_gaps(usable, segments.without(useless), lines, store.now(), why)
+    return Restorable(recoverable, good, len(segments), tuple(listing.strange), backups, gaps)
 
 
 def _end_at_commits(
@@ -214,12 +207,11 @@ def _end_at_commits(
     The upload is later than that commit by as long as the store was unavailable.
     """
     idle = find_idle_record(store, keys, system)
-    files = {(file.name.timeline, file.name.start // SEGMENT_SIZE): file for file in listing.segment_files}
 
     @cache
     def commit_time(segment: tuple[int, int] | None) -> datetime | None:
         with contextlib.suppress(MatriarchError):  # `verify` reports a segment that cannot be read.
-            if segment is not None and (data := read_file(store, files[segment], keys, system)):
+            if segment is not None and (data := read_file(store, listing.segment(*segment), keys, system)):
                 return last_commit(data)
         return None
 

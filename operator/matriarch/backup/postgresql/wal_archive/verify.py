@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import functools
 import time
-from collections.abc import Iterable, Mapping
+from collections.abc import Mapping
 from dataclasses import dataclass
 
 import zstandard
@@ -15,13 +15,13 @@ import zstandard
 from matriarch.backup.postgresql.verify import UNOPENED, describe_unreadable
 from matriarch.backup.postgresql.wal_archive import objects, segment
 from matriarch.backup.postgresql.wal_archive.keyring import Keyring
-from matriarch.backup.postgresql.wal_archive.listing import ArchivedFile
+from matriarch.backup.postgresql.wal_archive.listing import ArchivedFile, Listing
 from matriarch.backup.postgresql.wal_archive.names import ENCRYPTED
 from matriarch.common.cancellation import StopFlag
 from matriarch.common.errors import Corrupt, Refused, Unavailable
 from matriarch.common.progress import ProgressTracker
 from matriarch.common.reasons import Reason
-from matriarch.common.workers import work
+from matriarch.common.workers import map_ahead
 from matriarch.postgres.lsn import SEGMENT_SIZE
 from matriarch.repository.crypto.keys import Kek
 from matriarch.repository.stores.base import Store, read_head
@@ -46,7 +46,7 @@ class ArchiveVerification:
 
 def verify_files(
     store: Store,
-    files: Iterable[ArchivedFile],
+    listing: Listing,
     keys: tuple[Kek, ...],
     system: int,
     tracker: ProgressTracker,
@@ -58,11 +58,12 @@ def verify_files(
 
     Raises Unavailable if the store is unreachable, because that is no evidence of damage to a file.
     """
-    files = tuple(files)
-    tracker.step("Reading WAL", bytes_total=sum(SEGMENT_SIZE for s in files if s.name.holds_wal))
+    segments = len(listing.segments) + sum(file.name.holds_wal for file in listing.others)
+    tracker.step("Reading WAL", bytes_total=segments * SEGMENT_SIZE)
     reader = _Reader(store, keys, system, tracker, allow_unencrypted=allow_unencrypted)
-    work(files, WORKERS, lambda: lambda _, stored: reader.read(stored), stop)
-    return reader.result(len(files))
+    for _ in map_ahead(reader.read, listing.files, WORKERS):
+        stop.check()
+    return reader.result(listing.count)
 
 
 class _Reader:

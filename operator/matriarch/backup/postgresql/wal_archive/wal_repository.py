@@ -21,7 +21,7 @@ from matriarch.common.errors import Corrupt, Refused
 from matriarch.common.reasons import Reason as StoreReason
 from matriarch.postgres.lsn import parse_lsn
 from matriarch.repository import ownership
-from matriarch.repository.catalog import read_catalog
+from matriarch.repository.manifest_index import NEIGHBORS, ManifestIndex, id_in_key
 from matriarch.repository.names import timestamp
 from matriarch.repository.spec import ClusterIdentity
 from matriarch.repository.stores.base import ObjectExists, Store, read_head
@@ -161,15 +161,19 @@ class WalRepository:
 
     def retained_from(self) -> int | None:
         """Return the LSN from which expiry keeps WAL: the start of the oldest segment or physical backup, if any."""
-        listed: set[str] = set()
-
-        def is_new(backup_id: str) -> bool:
-            listed.add(backup_id)
-            return backup_id not in self._backup_starts
-
-        for body in (manifest.body for manifest in read_catalog(self._store, is_new).manifests):
-            self._backup_starts[body.id] = parse_lsn(body.physical.start_lsn) if body.physical else None
-        self._backup_starts = {key: start for key, start in self._backup_starts.items() if key in listed}
+        index = ManifestIndex(self._store)
+        known = self._backup_starts
+        starts: dict[str, int | None] = {}
+        physical = 0
+        for key in reversed(index.keys):
+            if (backup_id := id_in_key(key)) in known:
+                starts[backup_id] = known[backup_id]
+            elif (manifest := index.download(key)) is not None:
+                starts[backup_id] = parse_lsn(manifest.body.physical.start_lsn) if manifest.body.physical else None
+            physical += starts.get(backup_id) is not None
+            if physical == NEIGHBORS:
+                break
+        self._backup_starts = starts
         oldest = next((name.start for name in self._segments("wal")), None)
         return min(filter(None, (oldest, *self._backup_starts.values())), default=None)
 

@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 from datetime import timedelta
+from functools import partial
 
 from matriarch.backup.postgresql.wal_archive import expire as engine
-from matriarch.backup.postgresql.wal_archive.restorable import Restorable, restorable
+from matriarch.backup.postgresql.wal_archive.overview import read_everything
+from matriarch.backup.postgresql.wal_archive.restorable import Restorable
 from matriarch.cli.backup_options import ExpireOptions
 from matriarch.cli.options import StoreOptions
 from matriarch.cli.standalone.backups.recovery_window import print_recovery, recovery_json
@@ -24,18 +26,21 @@ def expire(access: StoreAccess, options: ExpireOptions) -> dict[str, object] | N
     window_days = options.window_days
     dry_run = options.dry_run
     window = None if window_days is None else timedelta(days=window_days)
-    snapshot = access.call(lambda: engine.plan_expiry(store, access.keys, window), "inspecting the WAL archive")
+    inspect = partial(engine.plan_expiry, store, access.keys, window, name_all=dry_run or options.as_json)
+    snapshot = access.call(inspect, "inspecting the WAL archive")
     action = snapshot.turn if dry_run else access.call(lambda: engine.apply_expiry(store, snapshot), "expiring WAL")
     plan = snapshot.plan
-    expired = action.gone or snapshot.plan.gone
+    expired = action.gone or plan.gone
+    count = len(action.files) or plan.count
+    expired_bytes = sum(file.size for file in action.files) if action.files else plan.size
     if options.as_json:
         return {
             "step": action.step.value,
             "dryRun": dry_run,
             "before": format_lsn(plan.before),
             "files": list(expired),
-            "bytes": snapshot.size(expired),
-            "kept": len(snapshot.archive.files) - len(expired),
+            "bytes": expired_bytes,
+            "kept": snapshot.listing.count - count,
             "until": None if action.until is None else action.until.isoformat(timespec="seconds"),
             "frozen": plan.frozen,
             "notUnderstood": list(snapshot.listing.strange),
@@ -44,12 +49,14 @@ def expire(access: StoreAccess, options: ExpireOptions) -> dict[str, object] | N
         note(f"warning: {plan.frozen}")
         return None
     if not expired:
-        show(f"Nothing to delete: the backups and the recovery window need all {len(snapshot.archive.files)} files.")
+        show(f"Nothing to delete: the backups and the recovery window need all {snapshot.listing.count} files.")
         return None
     if dry_run:
         for name in expired:
             show(name)
-    show(f"{len(expired)} files, {size(snapshot.size(expired))}, {_describe_step(action, dry_run=dry_run)}")
+    show(f"{count} files, {size(expired_bytes)}, {_describe_step(action, dry_run=dry_run)}")
+    if not dry_run and count == engine.AT_ONCE < plan.count:
+        note(f"One run deletes at most {engine.AT_ONCE} files. Run the command again to continue.")
     if window is not None and not any(b.finished <= snapshot.archive.now - window for b in snapshot.archive.backups):
         note(
             f"warning: no physical backup is {window_days} days old, so the recovery window starts at the oldest backup"
@@ -82,7 +89,7 @@ def show_recovery(options: StoreOptions) -> None:
                 "--recovery applies only to PostgreSQL's WAL archive. `matriarch backups` lists the SQLite backups.",
                 reason="Usage",
             )
-        return restorable(store, access.keys)
+        return read_everything(store, access.keys)[1]
 
     found = access.call(work, "inspecting the WAL archive")
     if options.as_json:

@@ -7,14 +7,15 @@ from datetime import datetime
 from pathlib import Path
 
 from matriarch.backup.postgresql.recovery import restore as physical_restore
+from matriarch.backup.postgresql.recovery.backup_choice import choose_backup
 from matriarch.backup.postgresql.recovery.plan import early_end_message
 from matriarch.backup.postgresql.wal_archive import main as archive
 from matriarch.backup.postgresql.wal_archive.config import ArchiveConfig
 from matriarch.backup.postgresql.wal_archive.restorable import (
+    ArchiveReader,
     base_of,
-    choose_backup,
+    end_of,
     ends_before,
-    read_archive,
     require_route,
 )
 from matriarch.backup.postgresql.wal_archive.wal_directory import WalDirectory
@@ -27,7 +28,8 @@ from matriarch.common.architecture import restore_warnings
 from matriarch.common.errors import Refused, Unavailable
 from matriarch.common.progress import size
 from matriarch.common.reasons import Reason
-from matriarch.decide.restore.pitr import LATEST, Archive, Target
+from matriarch.decide.restore.pitr import LATEST, Target
+from matriarch.postgres.lsn import format_lsn
 from matriarch.repository import catalog
 from matriarch.repository.crypto.keys import Kek
 from matriarch.repository.manifest import OpenedManifest
@@ -56,18 +58,18 @@ def restore(directory: Path, options: RestoreOptions) -> None:
         stop_at = target
         command = restore_command
         if restore_command is not None:
-            archived = read_archive(place, keys)
-            body = (
-                _newest_good(place, keys, target, archived, options.accept_suspect) if backup_id == "latest" else None
-            )
+            reader = ArchiveReader(place, keys)
+            body = _newest_good(place, keys, target, reader, options.accept_suspect) if backup_id == "latest" else None
             # If no backup is good, use the newest: it either fails with the reason or has an accepted fault.
             body = body or physical_restore.find(place, backup_id, keys, options.allow_unencrypted).body
-            # Pin the name, because another backup may become the latest.
+            archived = reader.since(end_of(body))
             way = require_route(archived, body, target, torn=True)
             if target.kind == "latest" and (early := early_end_message(way, base_of(body))):
                 note(early)
+            elif target.kind in ("time", "xid", "name") and way.lacks:
+                warn(f"Recovery fails if the target is after {format_lsn(way.end)}.{way.gap_note}")
             timeline = way.timeline
-            wanted = body.name
+            wanted = body.name  # Another backup may become the latest.
             if (
                 way.idle
                 and way.is_complete_at(target)
@@ -114,14 +116,14 @@ def restore(directory: Path, options: RestoreOptions) -> None:
 
 
 def _newest_good(
-    store: Store, keys: tuple[Kek, ...], target: Target, archived: Archive, accept_suspect: bool
+    store: Store, keys: tuple[Kek, ...], target: Target, reader: ArchiveReader, accept_suspect: bool
 ) -> Body | None:
     """Choose the backup for `target`, or return None if no physical backup is good.
 
     Raises Refused if all of them ended after the target.
     """
     try:
-        found, choice = choose_backup(store, keys, target, archived, accept_suspect=accept_suspect)
+        found, choice = choose_backup(store, keys, target, reader.since, accept_suspect=accept_suspect)
     except Refused as error:
         if error.reason != Reason.BACKUP_NOT_FOUND:
             raise

@@ -20,7 +20,7 @@ from matriarch.common.errors import MatriarchError, Refused
 from matriarch.common.progress import ProgressTracker
 from matriarch.common.reasons import Reason
 from matriarch.decide.backup.failed_checks import Depth
-from matriarch.repository import catalog, failed_checks, ownership
+from matriarch.repository import catalog, ownership
 from matriarch.repository.crypto.keys import Kek
 from matriarch.repository.stores.base import Store
 from matriarch.repository.stores.factory import open_store
@@ -45,7 +45,7 @@ class _Verifier:
         self.tracker.step("Checking the WAL")
         spoilt = {one.manifest.body.id for one in backups if one.fault is not None}
         reach = restorable(store, self.keys, damaged=wal.damaged.keys(), spoilt=spoilt, system=system or 0)
-        failures = {of: f for of, f in failed_checks.read_failures(store, known).items() if f.depth is not Depth.READ}
+        failures = {b.id: b.failure for b in reach.backups if b.failure and b.failure.depth is not Depth.READ}
         return StoreVerification(
             address=store.address,
             backups=backups[::-1],
@@ -65,13 +65,13 @@ class _Verifier:
             yield one
 
     def _wal(self, store: Store, system: int | None) -> ArchiveVerification:
-        files = read_listing(store).files
+        listing = read_listing(store)
         if system is None:
             return ArchiveVerification(
-                len(files), {}, {s.key: "from an unidentified database system" for s in files}, 0
+                listing.count, {}, {s.key: "from an unidentified database system" for s in listing.files}, 0
             )
         return verify_files(
-            store, files, self.keys, system, self.tracker, self.stop, allow_unencrypted=self.allow_unencrypted
+            store, listing, self.keys, system, self.tracker, self.stop, allow_unencrypted=self.allow_unencrypted
         )
 
     def progress(self) -> str:

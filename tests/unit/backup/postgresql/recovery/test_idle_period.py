@@ -6,10 +6,11 @@ from datetime import UTC, datetime, timedelta
 import pytest
 
 from matriarch.api.restore import Restore
+from matriarch.backup.postgresql.recovery.backup_choice import choose_backup
 from matriarch.backup.postgresql.recovery.later_writes import after_replay, find_evidence
 from matriarch.backup.postgresql.wal_archive.idle_record import write_idle_record
 from matriarch.backup.postgresql.wal_archive.listing import open_reader
-from matriarch.backup.postgresql.wal_archive.restorable import choose_backup, read_archive, require_route
+from matriarch.backup.postgresql.wal_archive.restorable import read_archive, require_route
 from matriarch.controller.restore.physical import recovery_fields
 from matriarch.decide.restore.pitr import LATEST
 from matriarch.decide.restore.recovery_window import IdleRecord
@@ -66,7 +67,7 @@ def test_a_failed_backup_is_skipped_unless_it_has_later_writes(source, lsn, age_
     fail_check(source.store, failed := source.back_up(lsn, age_days))
     candidate = source.search()
     assert (candidate.backup, bool(candidate.lost_until)) == (source.base.id, has_later_writes)
-    chosen, _ = choose_backup(source.store, (KEY,), LATEST, source.archive)
+    chosen, _ = choose_backup(source.store, (KEY,), LATEST, lambda _: source.archive)
     assert chosen.body.id == (failed.body.id if has_later_writes else source.base.id)
 
 
@@ -74,7 +75,7 @@ def test_a_failed_backup_is_skipped_unless_it_has_later_writes(source, lsn, age_
 def test_a_restore_warns_only_of_later_writes(source, lsn, age_days, has_later_writes):
     source.back_up(lsn, age_days)
     route = require_route(source.archive, source.base, LATEST)
-    warning = after_replay(find_evidence(source.store), source.base, source.archive, route, route.end)
+    warning = after_replay(find_evidence(source.store, source.base), source.base, source.archive, route, route.end)
     assert bool(warning) == has_later_writes
 
 

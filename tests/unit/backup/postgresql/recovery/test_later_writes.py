@@ -38,7 +38,7 @@ def test_wal(tmp_path: Path, end: int, file: str, is_later: bool) -> None:
     store = history.folder(1, "a")
     store.put(named(file).key(encrypted=True), b"wal")
     route = Route(timeline=3, end=end * SEGMENT_SIZE, until=datetime.now(UTC))
-    warning = after_replay(find_evidence(store), body, ARCHIVE, route, route.end - 50)
+    warning = after_replay(find_evidence(store, body), body, ARCHIVE, route, route.end - 50)
     assert file in warning if is_later else not warning
 
 

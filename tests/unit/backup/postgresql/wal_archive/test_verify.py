@@ -24,9 +24,7 @@ DATA = wal(1, 5, fill=random.Random(5).randbytes(9000))  # incompressible, so th
 
 def read(store: MemoryStore, *keys: Kek, **options: bool) -> ArchiveVerification:
     typed_store = cast(Store, store)
-    return verify_files(
-        typed_store, read_listing(typed_store).files, keys, SYSTEM, ProgressTracker(), StopFlag(), **options
-    )
+    return verify_files(typed_store, read_listing(typed_store), keys, SYSTEM, ProgressTracker(), StopFlag(), **options)
 
 
 def test_changed_byte_in_unencrypted_archive_is_detected() -> None:
