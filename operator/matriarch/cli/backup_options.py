@@ -59,7 +59,7 @@ class BackupOptions(StoreOptions):
         int, typer.Option("--max-increments", min=1, max=100, help="Incremental backups between full ones.")
     ] = MAX_INCREMENTS
     same_database: Annotated[
-        bool, typer.Option("--same-database", help="Continue a store that holds the backups of another SQLite file.")
+        bool, typer.Option("--same-database", help="This database replaces the one whose backups the store holds.")
     ] = False
     namespace: Namespace = None
     wait: Wait = True

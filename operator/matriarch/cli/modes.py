@@ -45,7 +45,7 @@ BACKUP: Mapping[str, str] = {
     "database": "--database requires --url. In Kubernetes, a Backup always includes all databases.",
     "unencrypted": "--unencrypted requires --url. In Kubernetes, set the cluster's spec.backup.encryption.",
     "compress": "--compress and --no-compress require --url. In Kubernetes, set the cluster's spec.backup.compression.",
-    "same_database": "--same-database requires --url with a SQLite file.",
+    "same_database": "--same-database requires --url. In Kubernetes, each cluster gets a folder of its own.",
     "level": "--level requires --url. In Kubernetes, the compression level of a physical backup is fixed.",
 }
 """Options that `matriarch backup NAME` rejects."""

@@ -10,28 +10,19 @@ from __future__ import annotations
 import contextlib
 import re
 from collections.abc import Callable
-from dataclasses import dataclass
-from pathlib import Path
 
 from matriarch.common.errors import Corrupt, Refused
 from matriarch.common.reasons import Reason
 from matriarch.repository import catalog
 from matriarch.repository.crypto.format import canonical
-from matriarch.repository.manifest import Manifest
+from matriarch.repository.manifest_body import Body
 from matriarch.repository.spec import StoreSpec
 from matriarch.repository.stores.base import ObjectExists, Store
-from matriarch.repository.stores.factory import open_store
 
 OpenStore = Callable[[StoreSpec], Store]
 
 _RECORDS = "generations"
 _RECORD = re.compile(rf"{_RECORDS}/([1-9][0-9]{{0,8}})\.json")
-
-
-@dataclass(frozen=True, slots=True)
-class LocatedBackup:
-    folder: str  # relative to the store, and empty for its root
-    manifest: Manifest
 
 
 def _numbers(store: Store) -> list[int]:
@@ -60,23 +51,18 @@ def add_generation(spec: StoreSpec, store: Store) -> StoreSpec:
     return spec.below(_folder_name(number))
 
 
-def has_backups(spec: StoreSpec, *, outage: float | None = None) -> bool:
-    """Return whether any generation has a backup, without reading one. Raises MatriarchError."""
-    if spec.local is not None and not Path(spec.local.path).exists():
-        return False
-    store = open_store(spec, outage=outage)
-    store.check()
-    folders = ["manifests", *(f"{folder}/manifests" for folder in later_folders(store))]
-    return any(any(store.list(folder)) for folder in folders)
+def locate(spec: StoreSpec, open_folder: OpenStore, backup_id: str) -> str | None:
+    """Return the folder that has a backup: the empty string for the root, or None if the store has one generation.
 
-
-def locate(spec: StoreSpec, open_folder: OpenStore, backup_id: str) -> LocatedBackup:
-    """Find a backup in any generation. `latest` is the newest of all. Raises as `catalog.find` does."""
-    found: list[LocatedBackup] = []
+    `latest` is the newest backup of all generations. Raises as `catalog.find` does.
+    """
+    if not (later := later_folders(open_folder(spec))):
+        return None
+    found: dict[str, Body] = {}
     absent: list[Refused] = []
-    for folder in (*later_folders(open_folder(spec)), ""):
+    for folder in (*later, ""):
         try:
-            found.append(LocatedBackup(folder, catalog.find(open_folder(spec.below(folder)), backup_id).light))
+            found[folder] = catalog.find(open_folder(spec.below(folder)), backup_id).body
         except Refused as error:
             if error.reason != Reason.BACKUP_NOT_FOUND:
                 raise
@@ -87,9 +73,9 @@ def locate(spec: StoreSpec, open_folder: OpenStore, backup_id: str) -> LocatedBa
     if not found:
         raise absent[0]
     if backup_id != "latest" and len(found) > 1:
-        names = ", ".join(each.manifest.body.name for each in found)
+        names = ", ".join(body.name for body in found.values())
         raise Refused(
             f"{backup_id} matches {len(found)} backups ({names}); specify the full name or the ID.",
             reason=Reason.BACKUP_AMBIGUOUS,
         )
-    return max(found, key=lambda each: each.manifest.body.finished)
+    return max(found, key=lambda folder: found[folder].finished)

@@ -41,6 +41,7 @@ class Backup(TypedDict):
     completed: Time | None
     sizeBytes: Annotated[int | None, "The size before compression."]
     storedBytes: int | None
+    rows: Annotated[int | None, "The rows in a logical backup."]
     encrypted: bool | None
     verified: Annotated[bool, "Whether a restore or drill has restored this backup. Reported only in lists."]
     suspect: Annotated[bool, "Whether pages failed their checksums. A suspect backup is not restored."]
@@ -385,6 +386,8 @@ class Recovery(TypedDict):
     schedules: list[Schedule]
     drills: Annotated[list[Drill], "Newest first."]
     restores: Annotated[list[Restore], "The latest restores into or from this cluster, newest first."]
+    onlyLocal: Annotated[bool, "Without Kubernetes: whether there are good backups, but none in a bucket."]
+    restoreCommand: Annotated[str | None, "Without Kubernetes: the command that restores the newest backup."]
 
 
 class Event(TypedDict):

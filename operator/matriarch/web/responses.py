@@ -66,6 +66,7 @@ def backup(
         "completed": status.get("finishedAt"),
         "sizeBytes": status.get("sizeBytes"),
         "storedBytes": status.get("storedBytes"),
+        "rows": status.get("rows"),
         "encrypted": status.get("encrypted"),
         "verified": status.get("id") in proven and not is_unrestorable(obj),
         "suspect": _condition(obj, "Suspect").get("status") == "True",

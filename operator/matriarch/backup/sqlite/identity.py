@@ -7,13 +7,12 @@ counts as the same database, moved, if the old path is vacant and the file has m
 
 from __future__ import annotations
 
-import contextlib
 import os
 from collections.abc import Collection
 from pathlib import Path
 
-from matriarch.common.errors import Corrupt, Refused
-from matriarch.repository.manifest import FullManifest, Manifest, OpenedManifest
+from matriarch.repository.manifest import Manifest, OpenedManifest
+from matriarch.repository.manifest_index import ManifestIndex
 from matriarch.repository.stores.base import Store
 
 _COMMON_TABLES = frozenset(("_prisma_migrations",))  # unrelated applications have these too
@@ -21,12 +20,7 @@ _COMMON_TABLES = frozenset(("_prisma_migrations",))  # unrelated applications ha
 
 def newest_backup(store: Store) -> Manifest | None:
     """Return the newest readable manifest of a SQLite file. It identifies the database that the folder belongs to."""
-    for key in sorted((entry.key for entry in store.list("manifests")), reverse=True):
-        with contextlib.suppress(Corrupt, Refused):
-            manifest = FullManifest.parse(store.get(key) or b"", where=key)
-            if manifest.body.sqlite is not None:
-                return manifest
-    return None
+    return next((manifest for manifest in ManifestIndex(store).walk() if manifest.body.sqlite is not None), None)
 
 
 def has_same_path(backup: Manifest, path: Path) -> bool:

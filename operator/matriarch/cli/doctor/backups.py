@@ -25,7 +25,10 @@ _NEXT_STEPS = {
     "space": "Grow the volume or the quota, or delete old backups with `matriarch expire`.",
     "logs": "Remove the cause, then run `matriarch backup`.",
 }
-_AFTER_RESTART = "Run `matriarch restart` unless a rolling update is in progress. Then take a physical backup."
+_STEPS_BY_REASON = {
+    "WaitingForRestart": "Run `matriarch restart` unless a rolling update is in progress. Then take a physical backup.",
+    "PrefixOwnedByAnother": "Give the database a folder of its own. Until then, every backup to this store is refused.",
+}
 
 
 @dataclass(frozen=True, slots=True)
@@ -47,7 +50,7 @@ def check_backups(facts: BackupFacts) -> list[Check]:
     for problem in facts.problems:
         name = _check_for(problem.reason)
         logs = f" See `kubectl logs job/{facts.failed_job}`." if facts.failed_job else ""
-        step = _AFTER_RESTART if problem.reason == "WaitingForRestart" else _NEXT_STEPS[name] + logs
+        step = _STEPS_BY_REASON.get(problem.reason) or _NEXT_STEPS[name] + logs
         found[name].append(Check(name, "fail", problem.message, step))
     found["logs"] += _log_checks(facts)
     if facts.store is None:

@@ -18,7 +18,7 @@ from matriarch.cli.serve.operations import Operation
 from matriarch.cli.serve.overview import overview
 from matriarch.cli.serve.responses import NAMESPACE
 from matriarch.cli.serve.settings import Settings
-from matriarch.cli.serve.store_reader import StoreContents, StoreReader
+from matriarch.cli.serve.store_reader import STORE_PATIENCE, StoreContents, StoreReader
 from matriarch.cli.settings.stores import NO_STORE
 from matriarch.common.cache import Cached
 from matriarch.common.errors import MatriarchError, Refused, Unavailable
@@ -85,7 +85,7 @@ class LocalBackend:
 
     async def overview(self, selection: Selection) -> models.Overview:
         self._check(selection)
-        backups = await self._health(StoreReader.recent_contents)
+        backups = await self._health(may_be_stale=True)
         try:
             return overview(self.name, self._database, await self._probe.get(), backups)
         except MatriarchError as error:
@@ -118,12 +118,17 @@ class LocalBackend:
 
     async def backup_health(self, selection: Selection) -> models.Health:
         self._check(selection)
-        return await self._health(lambda store: store.contents.get())
+        return await self._health(may_be_stale=False)
 
     async def recovery(self, selection: Selection) -> models.Recovery:
         self._check(selection)
         stores = {store for store, _ in await self.repository.stored()}
-        good = [manifest for store in stores for manifest in (await store.contents.get()).good]
+        contents = {store: await store.contents.get() for store in stores}
+        good = [manifest for each in contents.values() for manifest in each.good]
+        good += [backup.manifest for each in contents.values() for backup in each.others if backup.is_good]
+        in_buckets = [
+            each for store, each in contents.items() if store.spec.local is None and (each.good or each.others)
+        ]
         policy = self._settings.backups
         times = sorted(map(responses.finished, good))
         schedules: list[models.Schedule] = []
@@ -140,6 +145,8 @@ class LocalBackend:
             "newestBackupAt": times[-1] if times else None,
             "schedules": schedules,
             "drills": [],
+            "onlyLocal": bool(good) and not in_buckets,
+            "restoreCommand": self._settings.restore_command,
             "restores": [responses.restore(self.name, each) for each in self._operations.of_kind("Restore")],
         }
 
@@ -245,22 +252,40 @@ class LocalBackend:
             raise Refused("This Idempotency-Key was used by a different request: use a new key.", reason="KeyReused")
         return operation
 
-    async def _health(self, read: Callable[[StoreReader], Awaitable[StoreContents]]) -> models.Health:
-        """Return the health of the first store that has a problem, or else of the first store."""
+    async def _health(self, *, may_be_stale: bool) -> models.Health:
+        """Return the health of the worst store. With `may_be_stale`, a slow store reports its previous state."""
         stores = self.repository.stores
         policy = self._settings.backups
-        found = []
         if not stores:
             health = responses.backup_health(self.name, StoreContents(problem=NO_STORE), (), policy, datetime.now(UTC))
             health["conditions"][0]["reason"] = "NoStore"
             return health
-        for store, contents in zip(stores, await asyncio.gather(*map(read, stores)), strict=True):
-            attempts = [each for each in self._operations.of_kind("Backup") if store.address in each.pending_stores]
-            health = responses.backup_health(self.name, contents, attempts, policy, datetime.now(UTC))
-            if not health["healthy"]:
-                health["message"] = self.repository.labelled(store, health["message"])
-            found.append(health)
-        return min(found, key=lambda health: health["healthy"])
+        found = await asyncio.gather(*(self._store_health(store, may_be_stale=may_be_stale) for store in stores))
+        # The advice for these two is to take a backup, which another store's problem may prevent.
+        minor = ("NoBackup", "Overdue")
+        return min(found, key=lambda health: (health["healthy"], health["conditions"][0]["reason"] in minor))
+
+    async def _store_health(self, store: StoreReader, *, may_be_stale: bool) -> models.Health:
+        contents = await (store.recent_contents() if may_be_stale else store.contents.get())
+        obstacle = await self._obstacle(store, may_be_stale=may_be_stale) if contents.readable else None
+        attempts = [each for each in self._operations.of_kind("Backup") if store.address in each.pending_stores]
+        policy = self._settings.backups
+        health = responses.backup_health(self.name, contents, attempts, policy, datetime.now(UTC), obstacle)
+        if not health["healthy"] and store.address not in health["message"]:
+            health["message"] = self.repository.labelled(store, health["message"])
+        return health
+
+    async def _obstacle(self, store: StoreReader, *, may_be_stale: bool) -> MatriarchError | None:
+        """Return the error that would stop the next backup to this store."""
+        try:
+            await self._probe.get()  # It gives up sooner on a database that does not respond.
+        except MatriarchError as error:
+            return error
+        preconditions = self.repository.preconditions[store]
+        errors = await preconditions.latest(STORE_PATIENCE) if may_be_stale else None
+        if errors is None:
+            errors = await preconditions.get()
+        return next(iter(errors), None)
 
     async def _read_migrations(self) -> list[models.Migration]:
         if (directory := self._settings.migrations) is None:

@@ -6,30 +6,38 @@ import asyncio
 import heapq
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
+from functools import cache, partial
 from typing import Any
 
 from matriarch.backup.survivors import checked_retention
+from matriarch.cli.project.handover import hand_over
 from matriarch.cli.serve.database import Database, refuse_options
 from matriarch.cli.serve.notification import notify
 from matriarch.cli.serve.operations import Operation, Operations
 from matriarch.cli.serve.settings import NO_KEY, Settings
 from matriarch.cli.serve.store_reader import StoreReader
+from matriarch.cli.settings.project import Project
 from matriarch.cli.settings.stores import NO_STORE
+from matriarch.cli.standalone.backups.own_folder import check_latest, folder_for_backup
+from matriarch.cli.standalone.backups.preconditions import check_next_backup
 from matriarch.cli.standalone.transfer import Transfer
+from matriarch.common.cache import Cached
 from matriarch.common.cancellation import StopFlag, in_thread
 from matriarch.common.errors import MatriarchError, Refused, Unavailable
 from matriarch.common.plural import counted
 from matriarch.common.progress import ProgressTracker, size
 from matriarch.common.reasons import Reason
 from matriarch.jobs.spec import BackupTask, RestoreTask
-from matriarch.repository import expire, names
+from matriarch.repository import expire, generations, names
 from matriarch.repository.inventory import StoredBackup
 from matriarch.repository.spec import Retention
+from matriarch.repository.stores.base import Store
 from matriarch.repository.stores.factory import open_store
 
 SCHEDULE = "serve"
 """The schedule's name in manifests. Retention deletes only backups that carry it."""
 SILENT_STORE = 20.0  # seconds; one store that hangs must not make a restore from another time out
+PRECONDITIONS_MAX_AGE = 5.0  # seconds
 
 
 class Backups:
@@ -39,7 +47,10 @@ class Backups:
         self._database = database
         self._stop = StopFlag()
         self._notifications: set[asyncio.Task[None]] = set()
-        self.stores = [StoreReader(spec, database.engine, settings.backups, self._stop) for spec in settings.stores]
+        self.stores = [StoreReader(spec, settings.url, settings.backups, self._stop) for spec in settings.stores]
+        self.preconditions = {
+            store: Cached(partial(self._find_obstacles, store), PRECONDITIONS_MAX_AGE) for store in self.stores
+        }
 
     async def close(self) -> None:
         self._stop.set()
@@ -49,6 +60,18 @@ class Backups:
     def invalidate(self) -> None:
         for store in self.stores:
             store.contents.invalidate()
+            self.preconditions[store].invalidate()
+
+    async def _find_obstacles(self, store: StoreReader) -> list[MatriarchError]:
+        """Return the error that would stop the next backup to this store, if there is one."""
+        policy = self._settings.backups
+        task = self._database.backup_task(BackupTask(encryption=policy.encrypt), {})
+        try:
+            async with self._database.reading():
+                await check_next_backup(store.spec, store.open_folder, self._settings.url, task, policy.keys)
+        except MatriarchError as error:
+            return [error]
+        return []
 
     async def stored(self) -> list[tuple[StoreReader, StoredBackup]]:
         """Return the backups of the stores that respond, newest first. Raises Unavailable if none does."""
@@ -56,7 +79,11 @@ class Backups:
         contents = await asyncio.gather(*(store.contents_within(limit) for store in self.stores))
         if contents and not any(each.readable for each in contents):
             raise Unavailable(str(contents[0].problem), reason="StoreUnavailable")
-        lists = [[(store, b) for b in each.backups] for store, each in zip(self.stores, contents, strict=True)]
+        lists = [
+            [(store, backup) for backup in backups]
+            for store, each in zip(self.stores, contents, strict=True)
+            for backups in (each.backups, each.others)
+        ]
         # A merge keeps each store's own order, which does not depend on a clock.
         return list(heapq.merge(*lists, key=lambda pair: pair[1].manifest.body.finished, reverse=True))
 
@@ -112,7 +139,9 @@ class Backups:
         if len(self.stores) > 1 and not (contents := await store.contents.get()).readable:
             raise Unavailable(str(contents.problem))
         operation.tracker, operation.stop = ProgressTracker(), StopFlag()  # A failed backup may have set the flag.
-        transfer = self._transfer(operation, store)
+        open_folder = cache(partial(open_store, stop=operation.stop))
+        folder = await folder_for_backup(store.spec, open_folder, self._settings.url)
+        transfer = self._transfer(operation, open_folder(folder))
         opened = await self._database.backup(task, transfer)
         operation.manifest = operation.manifest or opened.manifest
         body = opened.body
@@ -143,7 +172,15 @@ class Backups:
         )
 
         async def work() -> str:
-            done = await self._database.restore(task, target, self._transfer(operation, store))
+            url = self._settings.url
+            open_folder = cache(partial(open_store, stop=operation.stop))
+            if target is None and options["backupId"] == "latest":
+                operation.tracker.warnings += await check_latest(store.spec, open_folder, url)
+            folder = await in_thread(lambda: generations.locate(store.spec, open_folder, task.backup))
+            transfer = self._transfer(operation, open_folder(store.spec.below(folder or "")))
+            done = await self._database.restore(task, target, transfer)
+            if target is None and self._settings.is_project:
+                operation.tracker.warnings += await hand_over(Project.find(), self._settings.stores, url, manifest)
             restored = f"Restored {done.backup_name} to {', '.join(done.databases)}."
             kept = [f"The replaced database is kept as {name}." for name in done.kept]
             kept += [f"The replaced rows are kept in the schema {name}." for name in done.kept_schemas]
@@ -153,8 +190,7 @@ class Backups:
             await self.operations.cancel()  # A recovery script cannot know the schedule, which retries later.
         return self.operations.start(operation, work)
 
-    def _transfer(self, operation: Operation, reader: StoreReader) -> Transfer:
-        store = open_store(reader.spec, operation.stop)
+    def _transfer(self, operation: Operation, store: Store) -> Transfer:
         return Transfer(store, self._settings.backups.keys, operation.tracker, operation.stop)
 
     async def _apply_retention(self, transfer: Transfer) -> None:

@@ -11,7 +11,7 @@ from typing import Any
 import asyncpg
 
 from matriarch.cli.serve.database import Probe, node, refuse_options
-from matriarch.cli.standalone.transfer import Transfer, selected_databases
+from matriarch.cli.standalone.transfer import Transfer, require_application_restored, selected_databases
 from matriarch.common.error_text import safe_error_text
 from matriarch.common.errors import Refused, Unavailable
 from matriarch.jobs.result import RestoreResult
@@ -42,10 +42,11 @@ _REPLICAS = """
 class PostgresDatabase:
     engine: models.Engine = "postgresql"
 
-    def __init__(self, server: Server, databases: tuple[str, ...] = ()) -> None:
+    def __init__(self, server: Server, databases: tuple[str, ...] = (), *, is_project: bool = False) -> None:
         self.name = server.database or "postgres"
         self.address = f"{server.address}/{self.name}"
         self._server = server
+        self._is_project = is_project
         self._databases = databases or selected_databases(server)
 
     def reading(self) -> AbstractAsyncContextManager[None]:
@@ -91,7 +92,11 @@ class PostgresDatabase:
         )
 
     async def restore(self, task: RestoreTask, target: str | None, transfer: Transfer) -> RestoreResult:
-        return await transfer.restore_server(self._server, replace(task, databases=self._databases))
+        task = replace(task, databases=self._databases)
+        done = await transfer.restore_server(self._server, task, into_postgres=self._is_project)
+        if self._is_project:
+            require_application_restored(task, done)
+        return done
 
 
 def _replica(row: asyncpg.Record, number: int, upstream: str) -> models.Node:

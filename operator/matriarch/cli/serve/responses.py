@@ -10,6 +10,7 @@ from matriarch.cli.serve.backups import SCHEDULE
 from matriarch.cli.serve.operations import Operation
 from matriarch.cli.serve.settings import NO_KEY, BackupPolicy
 from matriarch.cli.serve.store_reader import StoreContents
+from matriarch.common.errors import MatriarchError
 from matriarch.migrations.plan import Plan
 from matriarch.repository.inventory import StoredBackup
 from matriarch.repository.manifest import Manifest
@@ -60,6 +61,7 @@ def backup(cluster: str, operation: Operation) -> models.Backup:
         "completed": timestamp(operation.completed) if operation.completed else None,
         "sizeBytes": body.size if body else None,
         "storedBytes": body.stored_size if body else None,
+        "rows": body.rows if body and not body.physical else None,
         "encrypted": body.encryption is not None if body else None,
         "verified": False,
         "suspect": bool(body and body.suspect),
@@ -111,9 +113,14 @@ def is_overdue(contents: StoreContents, policy: BackupPolicy, now: datetime) -> 
 
 
 def backup_health(
-    cluster: str, contents: StoreContents, attempts: Sequence[Operation], policy: BackupPolicy, now: datetime
+    cluster: str,
+    contents: StoreContents,
+    attempts: Sequence[Operation],
+    policy: BackupPolicy,
+    now: datetime,
+    obstacle: MatriarchError | None = None,
 ) -> models.Health:
-    """Return the health response. `attempts` are this process's backups, newest first."""
+    """`attempts` are this process's backups, newest first. `obstacle` would stop the next one."""
     newest = next(iter(contents.good), None)
     failure = next((attempt for attempt in attempts if attempt.state == "Failed"), None)
     healthy = False
@@ -128,6 +135,12 @@ def backup_health(
     elif failure is not None and (newest is None or failure.started > parse_timestamp(newest.body.finished)):
         reason = "LastBackupFailed"
         message = failure.message
+    elif obstacle is not None:
+        reason = getattr(obstacle, "reason", "Unavailable")
+        message = f"The next backup would fail. {obstacle}"
+    elif newest is None and contents.others:
+        reason = "NoBackup"
+        message = "The store has only backups of an earlier database. Take one of this database."
     elif newest is None:
         reason = "NoBackup"
         message = "The store has no backup that `serve` can restore. Take one."

@@ -46,7 +46,7 @@ async def _serve(settings: Settings, port: int) -> None:
 
 @asynccontextmanager
 async def local_backend(settings: Settings, *, samples: bool = True) -> AsyncIterator[LocalBackend]:
-    database = _open_database(settings.url, settings.databases)
+    database = _open_database(settings)
     source = open_source(settings.url, history_path(settings.url) if samples else None)
     backend = LocalBackend(settings, database, source)
     for message in settings.unused:
@@ -60,8 +60,9 @@ async def local_backend(settings: Settings, *, samples: bool = True) -> AsyncIte
         await backend.repository.close()
 
 
-def _open_database(url: str, databases: tuple[str, ...]) -> Database:
+def _open_database(settings: Settings) -> Database:
     """Load only the engine that the URL needs. The database may be missing, since a restore can bring it back."""
+    url = settings.url
     if is_sqlite_url(url):
         from matriarch.cli.serve.sqlite import SqliteDatabase
 
@@ -69,7 +70,7 @@ def _open_database(url: str, databases: tuple[str, ...]) -> Database:
     from matriarch.cli.serve.postgresql import PostgresDatabase
     from matriarch.sql.server import Server
 
-    return PostgresDatabase(Server.from_url(url), databases)
+    return PostgresDatabase(Server.from_url(url), settings.databases, is_project=settings.is_project)
 
 
 def _announce(settings: Settings, backend: LocalBackend, port: int) -> None:

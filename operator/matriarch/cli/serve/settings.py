@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import shlex
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime
@@ -15,7 +16,7 @@ from matriarch.cli.settings import stores, variables
 from matriarch.cli.settings.backup import DEFAULT_SCHEDULE, parse_cron, retention_days
 from matriarch.cli.settings.project import Project
 from matriarch.cli.terminal import warn
-from matriarch.common.database_url import unwrap_url
+from matriarch.common.database_url import is_sqlite_url, sqlite_path, unwrap_url
 from matriarch.common.errors import Refused
 from matriarch.common.reasons import Reason
 from matriarch.migrations.known_tools import PRISMA_MIGRATIONS
@@ -60,6 +61,8 @@ class Settings:
     allow_restore: bool = False
     allow_cancel: bool = False
     databases: tuple[str, ...] = ()  # empty: those that the URL selects
+    is_project: bool = False  # The URL is the application's own, from the settings.
+    restore_command: str | None = None
     notify_url: str | None = field(default=None, repr=False)
     unused: tuple[str, ...] = ()  # one sentence for each setting that has no effect
 
@@ -77,6 +80,7 @@ def read_settings(options: ServeOptions) -> Settings:
     notify_url = options.notify_url or project.get("BACKUP_NOTIFY_URL")
     if notify_url is not None and not re.fullmatch(r"https?://[^\s/]\S*", notify_url):
         raise variables.bad_value("BACKUP_NOTIFY_URL and --notify-url must be an http:// or https:// URL.")
+    is_project = bool(database.file) or not (options.url or options.store)
     return Settings(
         url=unwrap_url(database.url),
         stores=specs,
@@ -85,10 +89,28 @@ def read_settings(options: ServeOptions) -> Settings:
         tool=options.tool or project.tool or "prisma",
         allow_restore=options.allow_restore,
         allow_cancel=options.allow_cancel,
-        databases=tuple(database.names) if database.file or not (options.url or options.store) else (),
+        databases=tuple(database.names) if is_project else (),
+        is_project=is_project,
+        restore_command=_restore_command(options, specs[0]) if specs else None,
         notify_url=notify_url,
         unused=tuple(stores.unused_settings(everything, overridden)),
     )
+
+
+def _restore_command(options: ServeOptions, store: StoreSpec) -> str:
+    """Return the command that restores the newest backup. A PostgreSQL URL is left out: it may have a password."""
+    words = ["matriarch", "restore"]
+    if options.store:
+        words += ["--store", stores.address(store)]
+    if options.endpoint:
+        words += ["--endpoint", options.endpoint]
+    for file in options.key_file or ():
+        words += ["--key-file", str(file)]
+    if options.unencrypted:
+        words.append("--allow-unencrypted")
+    if options.url:
+        words += ["--in-place", "--to", f"file:{sqlite_path(options.url)}" if is_sqlite_url(options.url) else "URL"]
+    return shlex.join(words)
 
 
 def _stores(project: Project, options: ServeOptions) -> tuple[tuple[StoreSpec, ...], list[str]]:

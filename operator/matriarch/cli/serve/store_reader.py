@@ -3,27 +3,33 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import time
-from dataclasses import dataclass
-from functools import cached_property
+from dataclasses import dataclass, replace
+from functools import cache
 
-from matriarch.backup.postgresql.wal_archive.restorable import restorable
+from matriarch.backup.postgresql.wal_archive.overview import restorable_now
 from matriarch.cli.serve.settings import BackupPolicy
 from matriarch.cli.settings.stores import address
+from matriarch.cli.standalone.backups.own_folder import folder_for_backup
 from matriarch.cli.standalone.context import STORE_OUTAGE
 from matriarch.common.cache import Cached
 from matriarch.common.cancellation import StopFlag
 from matriarch.common.errors import MatriarchError
 from matriarch.repository import catalog
-from matriarch.repository.inventory import StoredBackup, inspect_backups
+from matriarch.repository.generations import OpenStore, list_generations
+from matriarch.repository.inventory import (
+    Inspector,
+    StoredBackup,
+)
 from matriarch.repository.manifest import Manifest
 from matriarch.repository.spec import StoreSpec
 from matriarch.repository.stores.base import Store
 from matriarch.repository.stores.factory import open_store
-from matriarch.web.models import Engine
 
 STORE_MAX_AGE = 2.0  # seconds
 STORE_PATIENCE = 0.5  # seconds for which the overview waits for a slow store
+DATABASE_PATIENCE = 5.0  # seconds to identify the database
 INSPECTION_MAX_AGE = 600.0  # seconds, for archived WAL and the backups before the newest good one
 
 
@@ -35,6 +41,8 @@ class StoreContents:
     readable: bool = True
     has_key: bool = False
     """Whether `serve` can decrypt. If so, a backup under another key does not count."""
+    others: tuple[StoredBackup, ...] = ()
+    """The backups of the store's other generations."""
 
     @property
     def manifests(self) -> list[Manifest]:
@@ -46,22 +54,15 @@ class StoreContents:
 
 
 class StoreReader:
-    def __init__(self, spec: StoreSpec, engine: Engine, policy: BackupPolicy, stop: StopFlag) -> None:
+    def __init__(self, spec: StoreSpec, url: str, policy: BackupPolicy, stop: StopFlag) -> None:
         self.spec = spec
         self.address = address(spec)
-        self.contents = Cached(lambda: asyncio.to_thread(self._read_store), STORE_MAX_AGE, idle_factor=0)
-        self._engine = engine
-        self._policy = policy
-        self._stop = stop
-        self._manifests: dict[str, Manifest] = {}
-        self._inspected: dict[str, StoredBackup] = {}
-        self._inspection_key: object = None
-        self._wal_gap = ""
-
-    @cached_property
-    def _store(self) -> Store:
-        """Opened on first use, so that missing credentials do not stop the backups to other stores."""
-        return open_store(self.spec, self._stop, outage=STORE_OUTAGE)
+        self.contents = Cached(self._read_store, STORE_MAX_AGE, idle_factor=0)
+        # Opened on first use, so that missing credentials do not stop the backups to other stores.
+        self.open_folder: OpenStore = cache(lambda folder: open_store(folder, stop, outage=STORE_OUTAGE))
+        self._reader = cache(lambda folder: _FolderReader(self.open_folder(folder), policy))
+        self._url = url
+        self._own_folder: StoreSpec | None = None
 
     async def contents_within(self, seconds: float | None) -> StoreContents:
         try:
@@ -72,8 +73,37 @@ class StoreReader:
     async def recent_contents(self) -> StoreContents:
         return await self.contents.latest(STORE_PATIENCE) or await self.contents.get()
 
-    def _read_store(self) -> StoreContents:
-        """List the store. A manifest never changes, so only new ones are downloaded."""
+    async def _read_store(self) -> StoreContents:
+        try:
+            folders = await asyncio.to_thread(self._read_generations)
+        except MatriarchError as error:
+            return StoreContents(problem=str(error), readable=False)
+        if len(folders) > 1:
+            with contextlib.suppress(MatriarchError, TimeoutError):  # The backups of a lost database must be listed.
+                async with asyncio.timeout(DATABASE_PATIENCE):
+                    self._own_folder = await folder_for_backup(self.spec, self.open_folder, self._url)
+        own = folders.pop(self._own_folder if self._own_folder in folders else next(iter(folders)))
+        return replace(own, others=tuple(backup for other in folders.values() for backup in other.backups))
+
+    def _read_generations(self) -> dict[StoreSpec, StoreContents]:
+        root = self.open_folder(self.spec)
+        root.check()
+        return {folder: self._reader(folder).read() for folder in list_generations(self.spec, root)}
+
+
+class _FolderReader:
+    """Reads one generation, and remembers what it has seen."""
+
+    def __init__(self, store: Store, policy: BackupPolicy) -> None:
+        self._store = store
+        self._policy = policy
+        self._manifests: dict[str, Manifest] = {}
+        self._inspected: dict[str, StoredBackup] = {}
+        self._inspection_key: object = None
+        self._wal_gap = ""
+
+    def read(self) -> StoreContents:
+        """List the folder. A manifest never changes, so only new ones are downloaded."""
         known = self._manifests
         listed = set[str]()
 
@@ -82,15 +112,10 @@ class StoreReader:
             return backup_id not in known
 
         try:
-            self._store.check()
             new = catalog.read_catalog(self._store, is_new)
             found = [*new.manifests, *(known[backup_id] for backup_id in listed & known.keys())]
             manifests = tuple(sorted(found, key=lambda each: (each.body.sequence, each.body.finished), reverse=True))
             self._manifests = {each.body.id: each for each in manifests}
-            if manifests and (manifests[0].body.sqlite is not None) != (self._engine == "sqlite"):
-                other = "PostgreSQL" if self._engine == "sqlite" else "SQLite"
-                problem = f"{self.address} holds {other} backups. Set BACKUP_STORE to a new directory or prefix."
-                return StoreContents(problem=problem, readable=False)
             backups = self._inspect(catalog.Catalog(manifests, new.broken))
         except MatriarchError as error:
             return StoreContents(problem=str(error), readable=False)
@@ -105,13 +130,14 @@ class StoreReader:
         earlier = self._inspected if key == self._inspection_key else {}
         found = dict(earlier)
         ids = [manifest.body.id for manifest in known.manifests]
-        for backup in inspect_backups(self._store, known, keys):
+        inspector = Inspector(self._store, known, keys)
+        for backup in map(inspector.inspect, known.manifests) if earlier else inspector.inspect_all(known, {}):
             found[backup.id] = backup
             if backup.is_good and found.keys() >= set(ids):
                 break
         backups = tuple(found[backup_id] for backup_id in ids)
         if found != earlier:
-            archive = restorable(self._store, keys, backups=backups)
+            archive = restorable_now(self._store, keys, backups)
             self._wal_gap = archive.archive_problem if archive.open_gap is not None else ""
         self._inspected = found
         self._inspection_key = key

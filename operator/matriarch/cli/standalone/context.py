@@ -7,7 +7,7 @@ import io
 import json
 import sys
 from collections.abc import Callable, Coroutine
-from functools import cache, cached_property
+from functools import cache, cached_property, partial
 from pathlib import Path
 from typing import Any, TypeVar
 
@@ -16,6 +16,7 @@ from matriarch.cli.options import StoreOptions, parse_rate
 from matriarch.cli.settings import stores
 from matriarch.cli.settings.project import PRIVATE_FOLDER, Project, make_private_folder
 from matriarch.cli.settings.variables import BOOLEANS
+from matriarch.cli.standalone.backups.own_folder import folder_for_backup
 from matriarch.cli.standalone.store_choice import choose_store
 from matriarch.cli.standalone.transfer import Transfer
 from matriarch.cli.terminal import note, warn
@@ -24,7 +25,9 @@ from matriarch.common.errors import MatriarchError, Refused
 from matriarch.common.jsonclass import encode
 from matriarch.common.progress import ProgressTracker
 from matriarch.common.throttle import Throttle
+from matriarch.repository import generations
 from matriarch.repository.crypto.keys import Kek
+from matriarch.repository.generations import OpenStore
 from matriarch.repository.manifest import Manifest
 from matriarch.repository.ownership import only_cluster
 from matriarch.repository.spec import StoreSpec
@@ -66,7 +69,8 @@ class StoreAccess:
         self._settings = self._project if options.store is None else self._project.beside_flags()
         self.specs = stores.choose_stores(self._project, options.store, options.endpoint)
         self.spec = self.specs[0]
-        self._open = cache(lambda spec: open_store(spec, self.stop))  # A client is slow to create.
+        self.backup_id: str = getattr(options, "backup_id", None) or "latest"
+        self.open_folder: OpenStore = cache(lambda spec: open_store(spec, self.stop))  # A client is slow to create.
         self.stop = StopFlag()
         self.rate = parse_rate(max_rate)
         self.tracker = ProgressTracker(throttle=Throttle(self.rate, self.stop.sleep) if self.rate else None)
@@ -77,9 +81,10 @@ class StoreAccess:
     ) -> StoreAccess:
         """Use the configured store that has this backup. See `choose_store`."""
         access = cls(options, max_rate)
+        access.backup_id = backup_id
         if len(access.specs) > 1:
-            opened = {spec: open_store(spec, outage=STORE_OUTAGE) for spec in access.specs}
-            access.spec = choose_store(opened, backup_id, prefer_good=prefer_good) or access.spec
+            open_folder = cache(partial(open_store, outage=STORE_OUTAGE))
+            access.spec = choose_store(access.specs, open_folder, backup_id, prefer_good=prefer_good) or access.spec
         return access
 
     def in_each_store(self, work: Callable[[StoreAccess], None]) -> None:
@@ -162,16 +167,19 @@ class StoreAccess:
 
     @cached_property
     def cluster_spec(self) -> StoreSpec:
-        """One cluster's folder: the store itself, or the only cluster under it. The first use reads the store.
+        """The folder to read: the backup's generation, the store itself, or the only cluster under it.
 
         The operator gives each cluster its own folder, but after a disaster the user may know only the bucket. Raises
         Refused (BackupNotFound for no cluster or several, which it lists) and Unavailable.
         """
-        folder = only_cluster(self.open_checked(), "append one of them to the store URL")
+        store = self.open_checked()
+        folder = generations.locate(self.spec, self.open_folder, self.backup_id)
+        if folder is None:
+            folder = only_cluster(store, "append one of them to the store URL")
         return self.spec.below(folder) if folder else self.spec
 
     def open(self) -> Store:
-        return self._open(self.spec)
+        return self.open_folder(self.spec)
 
     def open_checked(self) -> Store:
         store = self.open()
@@ -179,13 +187,21 @@ class StoreAccess:
         return store
 
     def open_cluster(self) -> Store:
-        return self._open(self.cluster_spec)
+        return self.open_folder(self.cluster_spec)
 
-    def open_for_backup(self, *, in_empty_parent: bool = False) -> Store:
+    def open_generations(self) -> list[Store]:
+        """Open all generations of the store, newest first."""
+        return list(map(self.open_folder, generations.list_generations(self.spec, self.open_checked())))
+
+    def open_for_backup(self, url: str, *, same_database: bool, in_empty_parent: bool = False) -> Store:
+        """Open the generation of the database at `url`. With `same_database`, start one if it has none."""
         store = self.open()
         if create_directory(self.spec, in_empty_parent=in_empty_parent):
             note(f"created the directory {store.address}")
-        return store
+        if self.encrypts and not self.keys:
+            return store  # The backup reports that first.
+        folder = folder_for_backup(self.spec, self.open_folder, url, may_start=same_database)
+        return self.open_folder(self.run(folder, "Connecting"))
 
     def transfer(self, store: Store) -> Transfer:
         return Transfer(store, self.keys, self.tracker, self.stop)

@@ -3,50 +3,47 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import os
 import shutil
 from collections.abc import Sequence
 from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime
+from functools import cache, partial
 from pathlib import Path
 
 from matriarch.backup.postgresql.owner.limits import read_restore_limits
-from matriarch.backup.postgresql.wal_archive.restorable import restorable
+from matriarch.backup.postgresql.wal_archive.overview import read_recent
 from matriarch.cli.doctor.backups import BackupFacts, check_backups
 from matriarch.cli.doctor.check import Area, Check, Problem, listed
 from matriarch.cli.doctor.migrations import MigrationFacts, MigrationHistory, check_migrations
 from matriarch.cli.doctor.performance import PerformanceFacts, check_performance
 from matriarch.cli.doctor.replication import check_replication
 from matriarch.cli.settings.project import Project
-from matriarch.cli.settings.stores import choose_stores, read_keys, unused_settings
+from matriarch.cli.settings.stores import choose_stores, is_on, read_keys, unused_settings
+from matriarch.cli.standalone.backups.own_folder import current_folder
+from matriarch.cli.standalone.backups.preconditions import check_next_backup
 from matriarch.cli.standalone.context import STORE_OUTAGE
-from matriarch.cli.standalone.insights import open_source, postgresql_server
+from matriarch.cli.standalone.insights import open_source
 from matriarch.cli.standalone.replication_state import read_replication
 from matriarch.common.database_url import is_sqlite_url
 from matriarch.common.errors import MatriarchError
 from matriarch.common.reasons import Reason
-from matriarch.insights.postgresql.reader import ERRORS, USER_SCHEMA, open_reader
+from matriarch.insights.postgresql.reader import ERRORS
+from matriarch.jobs.spec import BackupTask
 from matriarch.migrations.database import open_database
+from matriarch.migrations.known_tools import PRISMA_MIGRATIONS
 from matriarch.migrations.plan import Plan, read_plan
+from matriarch.migrations.project_tool import detect_tools, why_no_files
 from matriarch.migrations.reasons import MigrationReason
 from matriarch.migrations.source import Tool, read_migrations
-from matriarch.repository import catalog, ownership
-from matriarch.repository.inventory import inspect_backups
+from matriarch.repository import ownership
 from matriarch.repository.spec import StoreSpec
 from matriarch.repository.stores.base import clock_warnings
 from matriarch.repository.stores.factory import open_store
 from matriarch.sql.server import Server
 
-DEFAULT_MIGRATIONS = Path("prisma/migrations")
 HISTORY_TIMEOUT = 20  # seconds
-
-_UNREADABLE_TABLES = f"""
-    SELECT c.oid::regclass::text FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace
-    WHERE relkind IN ('r', 'S') AND {USER_SCHEMA}
-      AND NOT (has_schema_privilege(n.oid, 'USAGE') AND has_table_privilege(c.oid, 'SELECT')
-               AND NOT row_security_active(c.oid))
-    ORDER BY 1 LIMIT 100
-"""  # noqa: S608 - composed of constants
 
 
 @dataclass(frozen=True, slots=True)
@@ -57,6 +54,7 @@ class Subject:
     migrations: Path | None
     tool: Tool
     uses_configured_stores: bool = False
+    databases: tuple[str, ...] = ()  # to back up; empty for those that the URL selects
 
 
 async def diagnose(subject: Subject, areas: Sequence[Area]) -> dict[Area, list[Check]]:
@@ -64,7 +62,7 @@ async def diagnose(subject: Subject, areas: Sequence[Area]) -> dict[Area, list[C
     if (subject.store or subject.uses_configured_stores) and not {"backups", "migrations"}.isdisjoint(areas):
         project = Project.find() if subject.uses_configured_stores else Project.find().beside_flags()
         specs = choose_stores(project, subject.store, subject.endpoint)
-        stores = [await asyncio.to_thread(_read_store, spec, project) for spec in specs]
+        stores = [await _store_facts(subject, spec, project) for spec in specs]
     return {area: await _check_area(subject, area, stores, named=len(areas) == 1) for area in areas}
 
 
@@ -74,9 +72,8 @@ async def _check_area(subject: Subject, area: Area, stores: Sequence[BackupFacts
     if area == "backups":
         if store is None:
             return [Check("store", "skip", "No store was given.", "Add --store.")]
-        first = replace(store, problems=store.problems + (await _access_problems(url) if url else ()))
         unused = unused_settings(Project.find()) if subject.uses_configured_stores else []
-        checks = [check for facts in (first, *stores[1:]) for check in check_backups(facts)]
+        checks = list(dict.fromkeys(check for facts in stores for check in check_backups(facts)))
         return checks + [Check("settings", "warn", each, "Correct or remove it.") for each in unused]
     if url is None:
         return [Check("connectivity", "skip", "No database was given.", "Add --url, or export DATABASE_URL.")]
@@ -86,9 +83,21 @@ async def _check_area(subject: Subject, area: Area, stores: Sequence[BackupFacts
         if is_sqlite_url(url):
             return [Check("nodes", "skip", "A SQLite file has no replicas.")]
         return check_replication(await read_replication(url))
-    if subject.migrations is None and not named and not await asyncio.to_thread(DEFAULT_MIGRATIONS.exists):
-        return [Check("files", "skip", f"There is no {DEFAULT_MIGRATIONS}.", "Add --migrations.")]
-    facts = await _migration_facts(url, subject.migrations or DEFAULT_MIGRATIONS, subject.tool)
+    directory = subject.migrations or PRISMA_MIGRATIONS
+    tool = subject.tool
+    if subject.migrations is None and not await asyncio.to_thread(directory.exists):
+        root = Project.find().root
+        tools = detect_tools(root)
+        if len(tools) == 1 and tools[0].migrations is not None:
+            directory = root / tools[0].migrations
+            tool = "sql" if tools[0].tool == "sql" else tool
+            if not named:  # The files may belong to another database.
+                return [
+                    Check("files", "skip", f"{tools[0].label} is not checked.", "Run `matriarch doctor migrations`.")
+                ]
+        elif tools or not named:
+            return [Check("files", "skip", *why_no_files(tools))]
+    facts = await _migration_facts(url, directory, tool)
     if store and store.latest and not facts.connection and not is_sqlite_url(url):
         facts = await _with_restore_obstacle(facts, url)
     return check_migrations(replace(facts, backup=store.latest if store else None, backups_known=store is not None))
@@ -143,18 +152,37 @@ def _history(plan: Plan) -> MigrationHistory:
     )
 
 
+async def _store_facts(subject: Subject, spec: StoreSpec, project: Project) -> BackupFacts:
+    """Read the database's generation of the store, and run the preconditions of its next backup."""
+    open_folder = cache(partial(open_store, outage=STORE_OUTAGE))
+    folder = spec
+    with contextlib.suppress(MatriarchError):  # The checks below report it, on the last generation if that is known.
+        folder = await current_folder(spec, open_folder, None)
+        folder = await current_folder(spec, open_folder, subject.url)
+    facts = await asyncio.to_thread(_read_store, folder, project)
+    if subject.url is None or facts.store is None:
+        return facts
+    try:
+        # With --store, the key may be in an option of the backup that `doctor` does not have.
+        encrypts = subject.uses_configured_stores and is_on(project, "BACKUP_ENCRYPTION")
+        task = BackupTask(databases=subject.databases, encryption=encrypts)
+        await check_next_backup(spec, open_folder, subject.url, task, read_keys(project, [], required=encrypts))
+    except MatriarchError as error:
+        return replace(facts, problems=(Problem.of(error), *facts.problems), is_writable=False)
+    return facts
+
+
 def _read_store(spec: StoreSpec, project: Project) -> BackupFacts:
     """Find the newest good backup, and what cannot be restored. This needs no key."""
     try:
         store = open_store(spec, outage=STORE_OUTAGE if project.is_initialized else None)
         store.check()
-        known = catalog.read_catalog(store)
+        keys = tuple(key for key in read_keys(project, []) if key.opens)
+        known, found = read_recent(store, keys)
         if not known.manifests and not known.broken and (folders := ownership.folders(store)):
             message = f"The backups are in folders. Append one of these to --store: {listed(folders)}."
             return BackupFacts(problems=(Problem(Reason.BACKUP_NOT_FOUND, message),))
         warnings = [*clock_warnings(store), *(str(broken.error) for broken in known.broken)]
-        keys = tuple(key for key in read_keys(project, []) if key.opens)
-        found = restorable(store, (), backups=tuple(inspect_backups(store, known, keys)))
     except MatriarchError as error:
         return BackupFacts(problems=(Problem.of(error),))
     facts = BackupFacts(store=store.address)
@@ -182,21 +210,6 @@ def _read_store(spec: StoreSpec, project: Project) -> BackupFacts:
             problems.append(Problem(Reason.PERMISSION_DENIED, f"{spec.local.path} is not writable."))
         facts = replace(facts, is_writable=writable, free_bytes=shutil.disk_usage(spec.local.path).free)
     return replace(facts, problems=tuple(problems), warnings=tuple(Problem("", text) for text in warnings[:10]))
-
-
-async def _access_problems(url: str) -> tuple[Problem, ...]:
-    """Return why a backup could not read the database."""
-    try:
-        if is_sqlite_url(url):
-            await open_source(url).inspect("size")
-            return ()
-        server = postgresql_server(url)
-        async with open_reader(server.connect, server.statistics_database, []) as reader:
-            names = [name for (name,) in await reader.fetch(_UNREADABLE_TABLES)]
-    except MatriarchError as error:
-        return (Problem.of(error),)
-    message = f"The role cannot read all of {listed(names)}. It needs pg_read_all_data and BYPASSRLS."
-    return (Problem(Reason.PERMISSION_DENIED, message),) if names else ()
 
 
 async def _performance_facts(url: str) -> PerformanceFacts:

@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import Literal
 
 from matriarch.cli.options import StoreOptions
+from matriarch.cli.standalone.backups.own_folder import folder_for_backup
 from matriarch.cli.standalone.context import StoreAccess, create_directory
 from matriarch.cli.standalone.transfer import Transfer
 from matriarch.cli.terminal import warn
@@ -42,6 +43,7 @@ class MigrationBackup:
         """Back up the database, and return the backup's name. Raises MatriarchError."""
         try:
             create_directory(self.access.spec)
+            self.access.spec = await folder_for_backup(self.access.spec, self.access.open_folder, url)
             transfer = Transfer(self.access.open(), self._keys, self.access.tracker, self.access.stop)
             task = BackupTask(encryption=bool(self._keys), compression=self.access.compresses)
             name, warnings = await back_up(transfer, url, task, self.scratch, prefer="primary-only")

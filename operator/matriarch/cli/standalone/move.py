@@ -12,6 +12,8 @@ from typing import Literal, TextIO
 from zoneinfo import ZoneInfo
 
 from matriarch.cli import terminal
+from matriarch.cli.project.handover import continue_backups
+from matriarch.cli.settings.project import DatabaseChoice, Project
 from matriarch.cli.standalone import move_report
 from matriarch.cli.terminal import Exit, usage, warn
 from matriarch.common.database_url import is_sqlite_url, sqlite_path
@@ -128,6 +130,26 @@ def move(
             f"application, then run the move again with --replace '*'. [{Reason.SOURCE_CHANGED}]"
         )
         raise SystemExit(Exit.DEGRADED)
+    if not options.check_only:
+        _continue_project_backups(path, target_url)
+
+
+def _continue_project_backups(source: Path, target_url: str) -> None:
+    """The project's settings may name either side, depending on whether the user has changed them yet."""
+    project = Project.find()
+    try:
+        if not project.has_store or (database := project.database(None, quiet=True)) is None:
+            return
+        is_source = is_sqlite_url(database.url) and sqlite_path(database.url).resolve() == source.resolve()
+        is_target = database.address == DatabaseChoice(target_url).address
+    except Refused:  # The move itself needs no settings.
+        return
+    if is_source:
+        terminal.note(
+            "Next, point the application's database setting at the target. Until then, backups read the file."
+        )
+    if is_source or is_target:
+        continue_backups(target_url)
 
 
 async def _deploy_migrations(

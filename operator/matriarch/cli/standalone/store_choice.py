@@ -2,18 +2,18 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Sequence
 from dataclasses import dataclass
 
 from matriarch.cli.terminal import note, warn
 from matriarch.common.errors import MatriarchError
 from matriarch.common.reasons import Reason
 from matriarch.repository import catalog
+from matriarch.repository.generations import OpenStore, locate
 from matriarch.repository.inventory import Inspector, StoredBackup
 from matriarch.repository.manifest import Manifest
 from matriarch.repository.manifest_index import ManifestIndex
 from matriarch.repository.spec import StoreSpec
-from matriarch.repository.stores.base import Store
 
 
 @dataclass(frozen=True, slots=True)
@@ -26,15 +26,17 @@ class _Match:
     good: Manifest | None
 
 
-def choose_store(stores: Mapping[StoreSpec, Store], backup_id: str, *, prefer_good: bool) -> StoreSpec | None:
+def choose_store(
+    specs: Sequence[StoreSpec], open_folder: OpenStore, backup_id: str, *, prefer_good: bool
+) -> StoreSpec | None:
     """Return the store with the newest backup that `backup_id` names, or None if no responding store has one.
 
     With `prefer_good`, it is the store with the newest good one. Commands that check or delete a backup turn that off.
     """
     matches = []
-    for spec, store in stores.items():
+    for spec in specs:
         try:
-            matches.append(_find(spec, store, backup_id))
+            matches.append(_find(spec, open_folder, backup_id))
         except MatriarchError as error:
             if getattr(error, "reason", "") != Reason.BACKUP_NOT_FOUND:
                 warn(f"A store is skipped: {error}")
@@ -50,8 +52,9 @@ def choose_store(stores: Mapping[StoreSpec, Store], backup_id: str, *, prefer_go
     return chosen.spec
 
 
-def _find(spec: StoreSpec, store: Store, backup_id: str) -> _Match:
-    store.check()
+def _find(spec: StoreSpec, open_folder: OpenStore, backup_id: str) -> _Match:
+    open_folder(spec).check()
+    store = open_folder(spec.below(locate(spec, open_folder, backup_id) or ""))
     manifest = catalog.find(store, backup_id)
     index = ManifestIndex(store)
     inspector = Inspector(store, index)

@@ -10,7 +10,9 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Literal
 
 from matriarch.common.cancellation import StopFlag, in_thread
+from matriarch.common.errors import Refused
 from matriarch.common.progress import ProgressTracker
+from matriarch.common.reasons import Reason
 from matriarch.jobs.spec import BackupTask, RestoreTask
 from matriarch.repository.crypto.keys import Kek
 from matriarch.repository.manifest import OpenedManifest
@@ -24,6 +26,20 @@ if TYPE_CHECKING:
 def selected_databases(server: Server) -> tuple[str, ...]:
     """A URL that names an application database selects it. `postgres` or no database selects all, which is ()."""
     return () if server.database is None or server.database == "postgres" else (server.database,)
+
+
+def require_application_restored(task: RestoreTask, done: RestoreResult) -> None:
+    """Raise Refused if a project's restore has not put the data where the application reads it."""
+    if not done.databases:
+        problem = f"{done.backup_name} has only roles. Choose another backup with --backup."
+    elif task.databases == ("postgres",) and done.databases != task.databases:
+        problem = (
+            f"the operator works in the database postgres, so the backup was restored as {done.databases[0]}. End the "
+            "application's URL with that name."
+        )
+    else:
+        return
+    raise Refused(f"The application's data is not back: {problem}", reason=Reason.RESTORE_FAILED)
 
 
 @dataclass(frozen=True, slots=True)
@@ -78,7 +94,7 @@ class Transfer:
         )
         return await in_thread(lambda: restore(request))
 
-    async def restore_server(self, server: Server, task: RestoreTask) -> RestoreResult:
+    async def restore_server(self, server: Server, task: RestoreTask, *, into_postgres: bool = False) -> RestoreResult:
         """Restore a logical backup. Warnings go to the tracker."""
         from matriarch.backup.postgresql.load import created_roles, restore
         from matriarch.backup.postgresql.load.request import RestoreRequest
@@ -86,7 +102,13 @@ class Transfer:
         # Try `postgres` first, because the application's database may be the one that was lost. Providers may close it.
         servers = [replace(server, settings={**server.settings, "dbname": "postgres"}), server]
         request = RestoreRequest(
-            store=self.store, servers=servers, keys=self.keys, task=task, tracker=self.tracker, stop=self.stop
+            store=self.store,
+            servers=servers,
+            keys=self.keys,
+            task=task,
+            into_postgres=into_postgres,
+            tracker=self.tracker,
+            stop=self.stop,
         )
         done = await restore.restore(request)
         self.tracker.warnings += created_roles.warnings(done)

@@ -37,6 +37,8 @@ def recovery(
         "cluster": name,
         "namespace": cluster["metadata"]["namespace"],
         "windows": _shipping_window(cluster) or _archive_windows(cluster),
+        "onlyLocal": False,
+        "restoreCommand": None,
         "oldestBackupAt": finished[0] if finished else None,
         "newestBackupAt": finished[-1] if finished else None,
         "schedules": [_schedule(schedule) for schedule in schedules],

@@ -52,8 +52,6 @@ def _check_method(context: typer.Context, options: BackupOptions, url: str | Non
     name = options.name
     method = options.method
     form = options.form
-    if options.same_database:
-        usage(modes.BACKUP["same_database"])
     if method not in ("logical", "physical"):
         usage(f"--method must be logical or physical, not {method}.")
     if form not in ("plain", "directory") or (form == "directory" and method != "logical"):

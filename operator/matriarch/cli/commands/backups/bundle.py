@@ -49,7 +49,8 @@ def make_bundle(options: StoreOptions, out: Path, passphrase: str | None, recipi
     if len(access.keys) != 1:
         raise Refused("A bundle holds one key. Specify exactly one with --key-file.", reason=Reason.KEY_MISSING)
     (key,) = access.keys
-    known = access.call(lambda: _read_bundle_info(access.open_checked(), options.endpoint), "reading manifests")
+    store = access.call(access.open_generations, "inspecting the store")[0]
+    known = access.call(lambda: _read_bundle_info(store, options.endpoint), "reading manifests")
     others = bundle.backups_without_slot(known.manifests, key)
     _write(out, bundle.make(known, key, _seal_key(key, passphrase, recipient)))
     show(f"{out}: key {key.label}")

@@ -13,7 +13,7 @@ from matriarch.cli.backup_options import DrillOptions, RestoreOptions
 from matriarch.cli.commands.target import OR_INIT, require_name_for_namespace
 from matriarch.cli.options import Endpoint, KeyFile, RequiredStore, StoreOptions, parse_rate
 from matriarch.cli.settings.project import Project
-from matriarch.cli.terminal import confirm, usage, warn
+from matriarch.cli.terminal import confirm, usage
 
 
 def restore(context: typer.Context, options: RestoreOptions) -> None:
@@ -35,6 +35,7 @@ def restore(context: typer.Context, options: RestoreOptions) -> None:
         options = replace(options, source=options.backup_id if options.name else None)
     project = Project.find()
     is_local = options.store is not None or (options.name is None and project.has_store)
+    is_project = options.to is None  # The destination, if there is one, comes from the settings.
     if is_local and options.name is None:
         options = _with_settings(project, options)
     if is_local and modes.is_sqlite(options.to):
@@ -45,7 +46,7 @@ def restore(context: typer.Context, options: RestoreOptions) -> None:
     if not is_local:
         _restore_in_kubernetes(context, options)
     else:
-        _restore_from_store(context, options)
+        _restore_from_store(context, options, is_project=is_project)
 
 
 def _with_settings(project: Project, options: RestoreOptions) -> RestoreOptions:
@@ -60,11 +61,9 @@ def _with_settings(project: Project, options: RestoreOptions) -> RestoreOptions:
     if modes.is_sqlite(choice.url) or options.table:
         return replace(options, to=choice.url)
     # Selecting it by name keeps the backup of another database, and the server's other databases, out of this.
-    databases = options.database or choice.names or usage("DATABASE_URL names no database. Add --to or --database.")
+    databases = options.database or choice.names
     if not set(choice.names) <= {"postgres", *databases}:
         usage(f"The project's database is {choice.names[0]}. To restore another one, name its destination with --to.")
-    if databases == ["postgres"]:
-        warn("For a superuser, the database postgres stays as it is, and the backup becomes postgres_restored.")
     return replace(options, to=choice.url, in_place=True, database=databases)
 
 
@@ -85,7 +84,7 @@ def _check_selection(context: typer.Context, options: RestoreOptions) -> None:
         usage("--reuse copies files into a new data directory and requires --to-directory DIR.")
 
 
-def _restore_from_store(context: typer.Context, options: RestoreOptions) -> None:
+def _restore_from_store(context: typer.Context, options: RestoreOptions, *, is_project: bool) -> None:
     to = options.to
     directory = options.to_directory
     if (to is None) == (directory is None) or options.name is not None or options.source is not None:
@@ -111,12 +110,12 @@ def _restore_from_store(context: typer.Context, options: RestoreOptions) -> None
     elif modes.is_sqlite(to):
         from matriarch.cli.standalone.backups import sqlite
 
-        sqlite.restore(to, options)
+        sqlite.restore(to, options, is_project=is_project)
     else:
         modes.refuse(context, modes.RESTORE_TO)
         from matriarch.cli.standalone.backups import logical_restore
 
-        logical_restore.restore(to, options)
+        logical_restore.restore(to, options, is_project=is_project)
 
 
 def _restore_in_kubernetes(context: typer.Context, options: RestoreOptions) -> None:

@@ -68,7 +68,8 @@ def doctor(
         from matriarch.cli.standalone.doctor import Subject, diagnose
 
         tool = tool if modes.given(context, "tool") else project.tool or tool
-        subject = Subject(url, store, endpoint, migrations or project.migrations, tool, uses_settings)
+        databases = tuple(choice.names) if choice and (choice.file or uses_settings) else ()
+        subject = Subject(url, store, endpoint, migrations or project.migrations, tool, uses_settings, databases)
         diagnosis = out.read(diagnose(subject, areas), "Running the checks")
     checks = [{"area": each, **to_document(check)} for each, found in diagnosis.items() for check in found]
     healthy = all(check["result"] != "fail" for check in checks)

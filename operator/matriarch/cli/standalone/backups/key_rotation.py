@@ -15,7 +15,10 @@ from matriarch.repository.crypto.keys import Kek, PassphraseKey
 
 def show_keys(options: StoreOptions) -> None:
     access = StoreAccess(options)
-    found = access.call(lambda: list(key_rotation.list_data_keys(access.open_checked())), "reading headers")
+    stores = access.call(access.open_generations, "inspecting the store")
+    found = access.call(
+        lambda: [key for store in stores for key in key_rotation.list_data_keys(store)], "reading headers"
+    )
     if options.as_json:
         show_json(
             [{"what": h.what, "dataKey": h.dek_id, "keys": list(h.keys), "error": h.error or None} for h in found]
@@ -38,9 +41,10 @@ def rotate(options: StoreOptions, new_key: Path, *, retire: bool) -> None:
         nonlocal count
         count += 1
 
-    store = access.call(access.open_checked, "inspecting the store")
-    work = asyncio.to_thread(key_rotation.rotate, store, () if retire else access.keys, new, progress, look=retire)
-    found = terminal.run(work, line=lambda: f"{count} data keys")
+    found = []
+    for store in access.call(access.open_generations, "inspecting the store"):
+        work = asyncio.to_thread(key_rotation.rotate, store, () if retire else access.keys, new, progress, look=retire)
+        found += terminal.run(work, line=lambda: f"{count} data keys")
     left = [h for h in found if h.error]
     if options.as_json:
         show_json(

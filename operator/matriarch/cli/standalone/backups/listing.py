@@ -8,7 +8,8 @@ from typing import NamedTuple
 from matriarch.backup.postgresql.dump.database import translate_errors
 from matriarch.backup.postgresql.load import loader, restore
 from matriarch.backup.postgresql.load.naming import renamed_by_url
-from matriarch.backup.postgresql.wal_archive.restorable import Restorable, restorable
+from matriarch.backup.postgresql.wal_archive.overview import read_everything
+from matriarch.backup.postgresql.wal_archive.restorable import Restorable
 from matriarch.backup.sqlite.compare import compare as compare_sqlite
 from matriarch.cli import modes, terminal
 from matriarch.cli.backup_options import VerifyOptions
@@ -23,12 +24,17 @@ from matriarch.common.plural import counted
 from matriarch.common.progress import ProgressTracker, size
 from matriarch.common.reasons import Reason
 from matriarch.decide.backup.failed_checks import Depth, FailedCheck
-from matriarch.repository import catalog, failed_checks, manifest_reader, ownership
+from matriarch.repository import manifest_reader, ownership
 from matriarch.repository.catalog import Catalog
 from matriarch.repository.crypto.keys import Kek
 from matriarch.repository.folders import FolderSummary, summarize
-from matriarch.repository.inventory import DefectKind, StoredBackup, inspect_backups
+from matriarch.repository.inventory import (
+    DefectKind,
+    Inspector,
+    StoredBackup,
+)
 from matriarch.repository.manifest import Manifest, OpenedManifest
+from matriarch.repository.manifest_index import ManifestIndex
 from matriarch.repository.names import timestamp
 from matriarch.repository.stores.base import Store
 from matriarch.sql.server import Server, Session
@@ -43,43 +49,70 @@ class _State(NamedTuple):
     usable: bool
 
 
+class _FolderListing(NamedTuple):
+    """The backups of one generation."""
+
+    address: str
+    known: Catalog
+    states: dict[str, _State]
+    reach: Restorable
+
+
 def backups(options: StoreOptions) -> None:
     StoreAccess(options).in_each_store(lambda access: _list(access, options))
+
+
+def _read_folder(store: Store, keys: tuple[Kek, ...]) -> _FolderListing:
+    known, reach = read_everything(store, keys)
+    states = {backup.id: _state(store, backup, keys) for backup in reach.backups}
+    return _FolderListing(store.address, known, states, reach)
+
+
+def _format_table(folder: _FolderListing) -> str:
+    manifests = folder.known.manifests
+    if all(m.body.sqlite is not None for m in manifests):
+        head = ("BACKUP", "FINISHED", "SIZE", "STORED", "ROWS", "DATABASE", "STATE")
+        return terminal.table(head, (_sqlite_row(m, folder.states[m.body.id]) for m in manifests))
+    rows = [
+        (m.body.name, _type(m), terminal.ago(m.body.finished), size(m.body.size), size(m.body.stored_size),
+         m.body.origin.cluster or "-", m.body.origin.server_version, folder.states[m.body.id].text)
+        for m in manifests
+    ]  # fmt: skip
+    return terminal.table(("BACKUP", "TYPE", "FINISHED", "SIZE", "STORED", "CLUSTER", "POSTGRESQL", "STATE"), rows)
 
 
 def _list(access: StoreAccess, options: StoreOptions) -> None:
     as_json = options.as_json
 
-    def work() -> tuple[Catalog, dict[str, _State], dict[str, FolderSummary], Restorable]:
+    def work() -> tuple[list[_FolderListing], dict[str, FolderSummary]]:
         keys = access.keys
-        store = access.open_checked()
-        known = catalog.read_catalog(store)
-        found = restorable(store, keys, backups=tuple(inspect_backups(store, known, keys)))
-        states = {backup.id: _state(store, backup, keys) for backup in found.backups}
-        elsewhere = [] if known.manifests or known.broken else ownership.folders(store)
-        return known, states, summarize(store, elsewhere), found
+        folders = [_read_folder(store, keys) for store in access.open_generations()]
+        if any(folder.known.manifests or folder.known.broken for folder in folders):
+            return folders, {}
+        return folders, summarize(access.open(), ownership.folders(access.open()))
 
-    known, states, elsewhere, found = access.call(work, "reading manifests")
+    folders, elsewhere = access.call(work, "reading manifests")
+    damaged = [broken for folder in folders for broken in folder.known.broken]
+    found = folders[0].reach  # Only the operator archives WAL, and its folders have one generation.
     if as_json:
+        listed = [
+            {**describe(manifest), "state": folder.states[manifest.body.id].text, "folder": folder.address}
+            for folder in folders
+            for manifest in folder.known.manifests
+        ]
         show_json(
             {
-                "backups": [{**describe(m), "state": states[m.body.id].text} for m in known.manifests],
-                "damaged": [{"manifest": b.key, "error": str(b.error)} for b in known.broken],
+                "backups": listed,
+                "damaged": [{"manifest": b.key, "error": str(b.error)} for b in damaged],
                 **({"recovery": recovery_json(found)} if found.segments else {}),
                 **({"folders": [_folder_json(*each) for each in elsewhere.items()]} if elsewhere else {}),
             }
         )
-    elif known.manifests and all(m.body.sqlite is not None for m in known.manifests):
-        head = ("BACKUP", "FINISHED", "SIZE", "STORED", "ROWS", "DATABASE", "STATE")
-        show(terminal.table(head, (_sqlite_row(m, states[m.body.id]) for m in known.manifests)))
-    elif known.manifests:
-        rows = [
-            (m.body.name, _type(m), terminal.ago(m.body.finished), size(m.body.size), size(m.body.stored_size),
-             m.body.origin.cluster or "-", m.body.origin.server_version,
-             states[m.body.id].text)
-            for m in known.manifests
-        ]  # fmt: skip
-        show(terminal.table(("BACKUP", "TYPE", "FINISHED", "SIZE", "STORED", "CLUSTER", "POSTGRESQL", "STATE"), rows))
+    elif filled := [folder for folder in folders if folder.known.manifests]:
+        for folder in filled:
+            if len(folders) > 1:
+                show(terminal.printable(f"In {folder.address}:"))
+            show(_format_table(folder))
     elif elsewhere:
         note("There are no backups directly under this prefix. Choose one of these clusters:")
         for folder, summary in elsewhere.items():
@@ -88,13 +121,13 @@ def _list(access: StoreAccess, options: StoreOptions) -> None:
         raise SystemExit(Exit.NOT_FOUND)
     else:
         note("The store holds no complete backup.")
-    for broken in known.broken:
+    for broken in damaged:
         note(f"damaged: {broken.error}")
     for first, last in () if as_json or not found.segments else found.windows:
         note(f"Point-in-time recovery: {first:%Y-%m-%dT%H:%M:%SZ} to {last:%Y-%m-%dT%H:%M:%SZ}")
     if found.archive_problem:
         note(f"warning: {found.archive_problem}")
-    if known.broken or found.open_gap or not all(state.usable for state in states.values()):
+    if damaged or found.open_gap or not all(state.usable for folder in folders for state in folder.states.values()):
         raise SystemExit(Exit.DEGRADED)
 
 
@@ -143,6 +176,8 @@ def _state(store: Store, backup: StoredBackup, keys: tuple[Kek, ...]) -> _State:
         return _State("complete, unencrypted", usable=True)
     if not keys:
         return _State("complete, encrypted", usable=True)
+    if backup.opens and all(key.opens for key in keys):
+        return _State("complete, authentic", usable=True)
     try:
         manifest_reader.open_manifest(store, manifest, keys)
     except Refused as error:
@@ -155,7 +190,7 @@ def _state(store: Store, backup: StoredBackup, keys: tuple[Kek, ...]) -> _State:
 
 
 def verify(options: VerifyOptions) -> None:
-    access = StoreAccess.for_reading(options, options.backup_id or "latest", options.max_rate)
+    access = StoreAccess.for_reading(options, options.backup_id or "latest", options.max_rate, prefer_good=False)
     against = options.against
     tracker = access.tracker
     stop = access.stop
@@ -180,7 +215,7 @@ def verify(options: VerifyOptions) -> None:
     else:
         access.call(lambda: loader.check_object(store, opened, tracker, stop))
     if against is None and opened.body.sqlite is None:
-        reach = access.call(lambda: restorable(store, keys), "Checking the WAL")
+        reach = access.call(lambda: read_everything(store, keys)[1], "Checking the WAL")
     failure = access.call(lambda: _remaining_failure(store, opened))
     found = {name: some for name, some in differences.items() if some}
     if options.as_json:
@@ -220,7 +255,7 @@ def verify(options: VerifyOptions) -> None:
 
 def _remaining_failure(store: Store, opened: OpenedManifest) -> FailedCheck | None:
     """Return a failure that reading the backup cannot refute."""
-    failure = failed_checks.read_failures(store, catalog.read_catalog(store)).get(opened.body.id)
+    failure = Inspector(store, ManifestIndex(store)).inspect(opened.manifest).failure
     return None if failure is None or failure.depth is Depth.READ else failure
 
 

@@ -6,12 +6,17 @@ import asyncio
 import re
 
 from matriarch.backup.postgresql import subscriptions
-from matriarch.backup.postgresql.load.naming import renamed_by_url
+from matriarch.backup.postgresql.load.naming import default_name, renamed_by_url
+from matriarch.backup.postgresql.logical.postgres_database import POSTGRES
+from matriarch.backup.postgresql.owner.into_postgres import is_operator_server
 from matriarch.cli import terminal
 from matriarch.cli.backup_options import RestoreOptions
+from matriarch.cli.project.handover import continue_backups
 from matriarch.cli.restore_preview import show_preview
+from matriarch.cli.standalone.backups.own_folder import check_latest
+from matriarch.cli.standalone.backups.server_facts import server_facts
 from matriarch.cli.standalone.context import StoreAccess
-from matriarch.cli.standalone.transfer import selected_databases
+from matriarch.cli.standalone.transfer import require_application_restored, selected_databases
 from matriarch.cli.terminal import note, show, show_json, usage, warn
 from matriarch.common.errors import Refused
 from matriarch.common.jsonclass import encode
@@ -41,7 +46,7 @@ async def _plan(
     keys = access.keys
     top = access.open()
     if await asyncio.to_thread(holds_sqlite, top):  # no server is needed to refuse this
-        require_engine(await find(top), sqlite=False)
+        require_engine(await find(await asyncio.to_thread(access.open_cluster)), sqlite=False)
     missing = None
     try:
         await choose_server([server], "any")  # test the connection before spending minutes on the store
@@ -93,23 +98,36 @@ def _with_safe_advice(error: Refused, server: Server) -> Refused:
     return Refused(f"{occupied[0]}. {advice}", reason=error.reason)
 
 
-def restore(url: str, options: RestoreOptions) -> None:
+async def _target_names(url: str, task: RestoreTask, saved: list[str], *, is_project: bool) -> list[str]:
+    """Return the names that the restore would give the databases."""
+    renamed = dict(task.renamed or {})
+    selected = task.databases or saved
+    may_be_renamed = POSTGRES in selected and POSTGRES not in renamed and (await server_facts(url)).superuser
+    if may_be_renamed and (not is_project or await is_operator_server(Server.from_url(url))):
+        renamed[POSTGRES] = default_name(POSTGRES, saved)
+    return [renamed.get(name, name) for name in selected]
+
+
+def restore(url: str, options: RestoreOptions, *, is_project: bool = False) -> None:
+    """`is_project` means that `url` is the application's own, from the settings."""
     server = Server.from_url(url)
     if options.in_place:
         _confirm(server, options)
     access = StoreAccess.for_reading(options, options.backup_id, options.max_rate)
     store, task, opened = access.run(_plan(server, access, options))
+    if options.in_place and options.backup_id == "latest":
+        warn(*access.run(check_latest(access.spec, access.open_folder, url), "reading manifests"))
     if options.dry_run:
         saved = [database.name for database in opened.details.databases]
         if unknown := sorted(set(task.databases).difference(saved)):
             usage(f"{opened.body.name} has no database {unknown[0]}.")
-        names = ", ".join((task.renamed or {}).get(name, name) for name in task.databases or saved)
+        names = ", ".join(access.run(_target_names(url, task, saved, is_project=is_project)))
         show_preview(opened.body.name, f"{names} at {server.address}", options, replaces=options.in_place)
         return
 
     async def work() -> RestoreResult:
         try:
-            return await access.transfer(store).restore_server(server, task)
+            return await access.transfer(store).restore_server(server, task, into_postgres=is_project)
         except Refused as error:
             raise _with_safe_advice(error, server) from None
 
@@ -118,7 +136,14 @@ def restore(url: str, options: RestoreOptions) -> None:
     warn(*warnings)
     if options.as_json:
         show_json({"superusers": [], "roles_without_password": [], **encode(done), "warnings": warnings})
-        return
+    else:
+        _show_restored(done)
+    if is_project:
+        require_application_restored(task, done)
+        continue_backups(url, opened.manifest, options.endpoint)
+
+
+def _show_restored(done: RestoreResult) -> None:
     show(
         f"{done.backup_name} is restored: {terminal.printable(', '.join(done.databases)) or 'only roles'}; "
         f"{counted(done.tables, 'table')} with {counted(done.rows, 'row')}, as in the backup."

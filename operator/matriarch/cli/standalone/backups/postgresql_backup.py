@@ -12,18 +12,21 @@ from matriarch.cli.terminal import Exit, note, show, show_json, warn
 from matriarch.common.plural import counted
 from matriarch.common.progress import size
 from matriarch.jobs.spec import BackupTask
+from matriarch.repository.stores.base import Store
 from matriarch.sql.server import Server
 
 
 def backup(url: str, access: StoreAccess, options: BackupOptions) -> None:
     server = Server.from_url(url)
+    _ = access.keys  # Refuse a bad key before the directory is created.
+    store = access.open_for_backup(url, same_database=options.same_database)
     if options.pgdata is None:
-        _logical(server, access, options)
+        _logical(server, store, access, options)
     else:
-        _physical(server, options.pgdata, access, options)
+        _physical(server, options.pgdata, store, access, options)
 
 
-def _logical(server: Server, access: StoreAccess, options: BackupOptions) -> None:
+def _logical(server: Server, store: Store, access: StoreAccess, options: BackupOptions) -> None:
     if options.form == "directory" and NATIVE is None:
         warn(
             "This installation lacks the C library of the image, so large tables are not read in parallel. "
@@ -36,8 +39,6 @@ def _logical(server: Server, access: StoreAccess, options: BackupOptions) -> Non
         compression=options.compress,
         encryption=not options.unencrypted,
     )
-    _ = access.keys  # Refuse a bad key before the directory is created.
-    store = access.open_for_backup()
     opened, warnings = access.run(access.transfer(store).back_up_server(server, task))
     body = opened.body
     warn(*warnings)
@@ -52,13 +53,13 @@ def _logical(server: Server, access: StoreAccess, options: BackupOptions) -> Non
     )
 
 
-def _physical(server: Server, pgdata: Path, access: StoreAccess, options: BackupOptions) -> None:
+def _physical(server: Server, pgdata: Path, store: Store, access: StoreAccess, options: BackupOptions) -> None:
     from matriarch.backup.postgresql.basebackup import backup as engine
     from matriarch.backup.postgresql.basebackup.request import PhysicalBackupRequest
 
     request = PhysicalBackupRequest(
         key=access.keys[0] if access.keys and not options.unencrypted else None,
-        store=access.open_for_backup(),
+        store=store,
         server=server,
         pgdata=pgdata,
         encryption=not options.unencrypted,

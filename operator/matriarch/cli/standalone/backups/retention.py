@@ -15,6 +15,7 @@ from matriarch.cli.settings.backup import retention_days
 from matriarch.cli.settings.project import Project
 from matriarch.cli.settings.variables import Settings
 from matriarch.cli.standalone.backups import archive
+from matriarch.cli.standalone.backups.own_folder import current_folder
 from matriarch.cli.standalone.context import StoreAccess
 from matriarch.cli.terminal import Exit, ago, note, show, show_json, show_result, usage
 from matriarch.common.cancellation import StopFlag, in_thread
@@ -23,7 +24,7 @@ from matriarch.common.progress import ProgressTracker, size
 from matriarch.repository import catalog, ownership
 from matriarch.repository import expire as engine
 from matriarch.repository.crypto.keys import Kek
-from matriarch.repository.inventory import inspect_backups
+from matriarch.repository.inventory import read_inventory
 from matriarch.repository.manifest_reader import open_trusted
 from matriarch.repository.spec import Retention
 from matriarch.repository.stores.base import Store
@@ -35,8 +36,10 @@ _ADD_A_RULE = "To delete old backups, add --keep-days N or --keep-count N."
 
 def delete(names: list[str], options: StoreOptions, *, last_good: bool, yes: bool) -> None:
     """Delete the backups after confirmation. `last_good` allows deleting the last good backup."""
-    access = StoreAccess.for_reading(options, names[0])
+    access = StoreAccess.for_reading(options, names[0], prefer_good=False)
     keys = access.keys
+    if len(access.call(access.open_generations, "inspecting the store")) > 1:
+        access.spec = access.call(lambda: access.cluster_spec, "reading manifests")
     store = _open(access)
     found = access.call(lambda: [catalog.find(store, name).light for name in names], "reading manifests")
     chosen = {manifest.body.id: manifest.body for manifest in found}  # by ID, because another may become the latest
@@ -64,6 +67,11 @@ def expire(options: ExpireOptions) -> None:
 
 def _expire(access: StoreAccess, options: ExpireOptions) -> None:
     """Delete the expired backups, and then the WAL that no remaining backup needs."""
+    if len(access.call(access.open_generations, "inspecting the store")) > 1:
+        database = Project.find().beside_flags().database(None) if options.store else Project.find().database(None)
+        folder = current_folder(access.spec, access.open_folder, database.url if database else None)
+        access.spec = access.run(folder, "inspecting the store")
+        note(f"Only the backups in {access.open().address} expire. `matriarch delete-backup` deletes the others.")
     store = _open(access)
     dry_run = options.dry_run
     has_rule = options.keep_days is not None or options.keep_count is not None
@@ -110,7 +118,7 @@ def _good_backups_by_kind(store: Store, keys: tuple[Kek, ...]) -> dict[frozenset
     One server's store can mix these, and a backup of one kind is no substitute for one of another.
     """
     kinds: dict[frozenset[str] | None, list[str]] = {}
-    for backup in inspect_backups(store, catalog.read_catalog(store), keys):
+    for backup in read_inventory(store, keys).backups:
         if backup.is_good and backup.manifest.body.physical is not None:
             kinds.setdefault(None, []).append(backup.id)
         elif backup.is_good and backup.opens and backup.manifest.body.tables:

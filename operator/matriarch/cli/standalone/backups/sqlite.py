@@ -9,7 +9,9 @@ from matriarch.backup.sqlite import restore as restore_engine
 from matriarch.cli import terminal
 from matriarch.cli.backup_options import BackupOptions, RestoreOptions
 from matriarch.cli.project.files import warn_unless_ignored
+from matriarch.cli.project.handover import continue_backups
 from matriarch.cli.restore_preview import show_preview
+from matriarch.cli.standalone.backups.own_folder import check_latest
 from matriarch.cli.standalone.context import StoreAccess, describe
 from matriarch.cli.terminal import note, printable, show, show_json, warn
 from matriarch.common.database_url import require_file, sqlite_path
@@ -18,8 +20,9 @@ from matriarch.common.jsonclass import encode
 from matriarch.common.plural import counted
 from matriarch.common.progress import size
 from matriarch.common.reasons import Reason
+from matriarch.jobs.result import RestoreResult
 from matriarch.jobs.spec import BackupTask, RestoreTask
-from matriarch.repository import failed_checks
+from matriarch.repository.inventory import check_before_restore
 from matriarch.repository.manifest import OpenedManifest
 from matriarch.repository.stores.base import Store
 from matriarch.sql.sqlite import database
@@ -39,7 +42,7 @@ def backup(url: str, access: StoreAccess, options: BackupOptions) -> None:
         require_file(path)
     if not access.keys and not options.unencrypted:
         raise Refused(_NO_KEY, reason=Reason.KEY_MISSING)
-    store = access.open_for_backup(in_empty_parent=True)
+    store = access.open_for_backup(url, same_database=options.same_database, in_empty_parent=True)
     task = BackupTask(compression=options.compress, encryption=not options.unencrypted)
     opened = access.run(access.transfer(store).back_up_file(path, task, same_database=options.same_database))
     body = opened.body
@@ -54,7 +57,7 @@ def backup(url: str, access: StoreAccess, options: BackupOptions) -> None:
     )
 
 
-def restore(url: str, options: RestoreOptions) -> None:
+def restore(url: str, options: RestoreOptions, *, is_project: bool = False) -> None:
     path = sqlite_path(url)
     access = StoreAccess.for_reading(options, options.backup_id, options.max_rate)
 
@@ -63,10 +66,12 @@ def restore(url: str, options: RestoreOptions) -> None:
         store = access.open_cluster()
         opened = restore_engine.find_backup(store, options.backup_id, keys, options.allow_unencrypted)
         if options.backup_id == "latest":
-            failed_checks.check_before_restore(store, opened.manifest, is_latest=True)
+            check_before_restore(store, opened.manifest, is_latest=True)
         return store, opened, _replaces_data(opened, path, in_place=options.in_place)
 
     store, opened, replaces = access.call(prepare, "reading manifests")
+    if options.backup_id == "latest":
+        warn(*access.run(check_latest(access.spec, access.open_folder, url), "reading manifests"))
     if options.dry_run:
         show_preview(opened.body.name, str(path), options, replaces=replaces)
         return
@@ -88,7 +93,13 @@ def restore(url: str, options: RestoreOptions) -> None:
     warn(*access.tracker.warnings)
     if options.as_json:
         show_json(encode(done))
-        return
+    else:
+        _show_restored(done, path)
+    if is_project:
+        continue_backups(url, opened.manifest, options.endpoint)
+
+
+def _show_restored(done: RestoreResult, path: Path) -> None:
     show(
         printable(
             f"{done.backup_name} is restored to {path}: "

@@ -1,0 +1,66 @@
+"""Let a project's backups continue after its database was restored elsewhere, or moved to PostgreSQL.
+
+Only the project's own directory is switched. Any other store may be production's, and a recovery looks the same as a
+colleague's or a staging restore, so the user gets the command that switches it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from functools import cache, partial
+
+from matriarch.backup.sqlite.identity import has_same_path
+from matriarch.cli import terminal
+from matriarch.cli.settings.project import Project
+from matriarch.cli.settings.stores import address, choose_stores
+from matriarch.cli.standalone.backups.own_folder import folder_for_backup, record_restored_file
+from matriarch.cli.standalone.context import STORE_OUTAGE
+from matriarch.common.cancellation import in_thread
+from matriarch.common.database_url import sqlite_path
+from matriarch.common.errors import MatriarchError
+from matriarch.repository.manifest import Manifest
+from matriarch.repository.spec import StoreSpec
+from matriarch.repository.stores.factory import open_store
+
+
+def continue_backups(url: str, restored: Manifest | None = None, endpoint: str | None = None) -> None:
+    """Hand the project's stores over to the database at `url`, and print what is left to do."""
+    project = Project.find()
+    try:
+        specs = choose_stores(project, None, endpoint) if project.has_store else ()
+    except MatriarchError as error:
+        terminal.warn(f"The next backup will fail. {error}")
+        return
+    work = hand_over(project, specs, url, restored)
+    interrupted = "the data is in place; `matriarch status` shows whether backups continue"
+    for message in terminal.run(work, line=lambda: "Checking the stores", interrupted=interrupted):
+        terminal.note(terminal.printable(message))
+
+
+async def hand_over(project: Project, specs: Sequence[StoreSpec], url: str, restored: Manifest | None) -> list[str]:
+    """Return messages for the user. A failure is one of them, because the restore or the move has succeeded."""
+    messages = []
+    if specs and restored and restored.body.sqlite and not has_same_path(restored, sqlite_path(url)):
+        try:
+            record_restored_file(project, sqlite_path(url))
+        except OSError as error:
+            messages.append(f"Cannot write {error.filename}: {error.strerror}.")
+    for spec in specs:
+        try:
+            messages += await _hand_over_store(project, spec, url)
+        except MatriarchError as error:
+            messages.append(f"This database is not backed up to every store yet. {error}")
+    return messages
+
+
+async def _hand_over_store(project: Project, spec: StoreSpec, url: str) -> list[str]:
+    # Compare without following links: a link may lead to a shared directory.
+    is_private = address(spec) == str(project.local_store) and not project.local_store.is_symlink()
+    if is_private and not project.local_store.exists():
+        return []
+    open_folder = cache(partial(open_store, outage=STORE_OUTAGE))
+    folder = await folder_for_backup(spec, open_folder, url, may_start=is_private)
+    store = open_folder(folder)
+    if folder == spec or await in_thread(lambda: any(store.list("manifests"))):
+        return []
+    return [f"Backups continue in {store.address}. The older ones stay until you delete them."]

@@ -1,0 +1,160 @@
+"""Find or start the generation of a store that belongs to one database. See `repository/generations.py`.
+
+A database keeps its folder when another one gets a later generation. A copy can therefore neither stop the original's
+backups nor expire them.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+from dataclasses import dataclass
+from pathlib import Path
+
+from matriarch.backup.sqlite import identity as sqlite_identity
+from matriarch.cli.settings.project import PRIVATE_FOLDER, Project, make_private_folder
+from matriarch.common.cancellation import in_thread
+from matriarch.common.database_url import is_sqlite_url, sqlite_path
+from matriarch.common.errors import Corrupt, Refused
+from matriarch.common.reasons import Reason
+from matriarch.repository import catalog, generations, ownership
+from matriarch.repository.generations import OpenStore
+from matriarch.repository.names import timestamp
+from matriarch.repository.spec import StoreSpec
+from matriarch.repository.stores.base import Store
+
+_RESTORED_FILE = PRIVATE_FOLDER / "restored-file"
+"""Holds the path of a SQLite file that was restored from the backup of another path."""
+
+
+@dataclass(frozen=True, slots=True)
+class BackupWriter:
+    """A database, as a store identifies it."""
+
+    system_identifier: str
+    file: Path | None = None
+    is_restored_file: bool = False
+
+
+async def identify(url: str) -> BackupWriter:
+    """Raises MatriarchError if the PostgreSQL server does not respond. The database itself may be missing."""
+    if is_sqlite_url(url):
+        path = sqlite_path(url)
+        return BackupWriter(ownership.sqlite_identifier(None), path, _is_restored_file(path))
+    from matriarch.cli.standalone.backups.server_facts import server_facts
+
+    return BackupWriter((await server_facts(url)).system_identifier)
+
+
+def record_restored_file(project: Project, path: Path) -> None:
+    """Keep the file from passing for the original, moved: that may be in use on another machine. Raises OSError."""
+    make_private_folder(project.root / PRIVATE_FOLDER)
+    (project.root / _RESTORED_FILE).write_bytes(os.fsencode(path.resolve()))
+
+
+def _is_restored_file(path: Path) -> bool:
+    try:
+        return (Project.find().root / _RESTORED_FILE).read_bytes() == os.fsencode(path.resolve())
+    except OSError:
+        return False
+
+
+def find_own_folder(spec: StoreSpec, open_folder: OpenStore, writer: BackupWriter) -> StoreSpec | None:
+    """Return the generation that the database's next backup goes to, or None if all belong to others."""
+    folders = generations.list_generations(spec, open_folder(spec))
+    possible = []
+    for folder in folders:
+        store = open_folder(folder)
+        if (owner := ownership.read_owner(store)) is None:
+            if folder == folders[0]:
+                possible.append(folder)
+        elif owner.system_identifier == writer.system_identifier:
+            if writer.file is None:
+                return folder
+            newest = sqlite_identity.newest_backup(store)
+            if newest is not None and sqlite_identity.has_same_path(newest, writer.file):
+                return folder
+            if newest is None or not writer.is_restored_file:  # The backup checks whether the file was moved.
+                possible.append(folder)
+    return next(iter(possible), None)
+
+
+async def folder_for_backup(spec: StoreSpec, open_folder: OpenStore, url: str, *, may_start: bool = False) -> StoreSpec:
+    """Return the database's generation. Without `may_start`, raises Refused (PrefixOwnedByAnother) if it has none."""
+    root = open_folder(spec)
+    await in_thread(root.check)
+    writer = await identify(url)
+
+    def find_or_start() -> StoreSpec:
+        if (folder := find_own_folder(spec, open_folder, writer)) is not None:
+            return folder
+        owner = ownership.read_owner(root)
+        if not may_start or (owner is not None and owner.cluster is not None):
+            raise _owned_by_another(root, owner)
+        folder = generations.add_generation(spec, root)
+        is_sqlite = writer.file is not None
+        ownership.claim(open_folder(folder), None, writer.system_identifier, timestamp(root.now()), sqlite=is_sqlite)
+        return folder
+
+    return await in_thread(find_or_start)
+
+
+def _owned_by_another(store: Store, owner: ownership.FolderOwner | None) -> Refused:
+    own_store = "give this database a directory or prefix of its own, with BACKUP_STORE or --store"
+    if owner is not None and owner.cluster is not None:
+        message = f"{store.address} holds the backups of {owner}, which the operator manages; {own_store}."
+    else:
+        message = (
+            f"{store.address} holds the backups of another database. If this one replaces it, run "
+            "`matriarch backup --same-database` once: backups then continue in a new folder there, and the older ones "
+            f"stay. If the other one is still in use, {own_store}."
+        )
+    return Refused(message, reason=Reason.PREFIX_OWNED_BY_ANOTHER)
+
+
+async def current_folder(spec: StoreSpec, open_folder: OpenStore, url: str | None) -> StoreSpec:
+    """Return the generation to report on or to expire: the database's own, or without a database the last one."""
+    folders = await in_thread(lambda: generations.list_generations(spec, open_folder(spec)))
+    if len(folders) == 1 or url is None:
+        return folders[0]
+    return await folder_for_backup(spec, open_folder, url)
+
+
+async def check_latest(spec: StoreSpec, open_folder: OpenStore, url: str) -> list[str]:
+    """Check that the store's newest backup is the obvious one to replace this database with. Return warnings.
+
+    Raises Refused (BackupAmbiguous) if it is another database's, while this one has backups too. The other database
+    may be its successor or a staging copy, and only the user knows which.
+    """
+    if (folder := await in_thread(lambda: generations.locate(spec, open_folder, "latest"))) is None:
+        return []
+    writer = await identify(url)
+    return await in_thread(lambda: _compare_generations(spec, open_folder, open_folder(spec.below(folder)), writer))
+
+
+def _compare_generations(spec: StoreSpec, open_folder: OpenStore, newest: Store, writer: BackupWriter) -> list[str]:
+    own = None
+    with contextlib.suppress(Corrupt):  # A restore does not need the owner files.
+        own = find_own_folder(spec, open_folder, writer)
+    if own is not None and _has_backups_of(store := open_folder(own), writer):
+        if store.address == newest.address:
+            return []
+        raise Refused(
+            f"The newest backup, {catalog.find(newest, 'latest').body.name}, is of another database. The newest of "
+            f"this one is {catalog.find(store, 'latest').body.name}. Choose one with --backup.",
+            reason=Reason.BACKUP_AMBIGUOUS,
+        )
+    began = min(entry.modified for entry in newest.list("manifests"))
+    return [
+        f"The newest backup is in {newest.address}, but another database has backed up to {other.address} in the same "
+        "period. `matriarch backups` lists both."
+        for other in map(open_folder, generations.list_generations(spec, open_folder(spec)))
+        if other.address != newest.address and any(entry.modified > began for entry in other.list("manifests"))
+    ]
+
+
+def _has_backups_of(store: Store, writer: BackupWriter) -> bool:
+    if writer.file is None:
+        return any(store.list("manifests"))
+    newest = sqlite_identity.newest_backup(store)
+    return newest is not None and sqlite_identity.has_same_path(newest, writer.file)

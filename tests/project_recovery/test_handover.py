@@ -1,0 +1,179 @@
+"""Which stores a restore or a move hands over to the new database, and what the health checks report meanwhile."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import shutil
+from pathlib import Path
+
+import pytest
+
+from matriarch.cli.serve.operations import Operation
+from matriarch.cli.serve.options import ServeOptions
+from matriarch.cli.serve.server import local_backend
+from matriarch.cli.serve.settings import read_settings
+from matriarch.repository import ownership
+from matriarch.repository.spec import ClusterIdentity
+from matriarch.web.backend import Selection
+from tests.postgres.backup.bed import local
+from tests.project_recovery.support import assert_healthy, assert_refused, configure, count_items, follow, with_shop
+from tests.sqlite.support import NOTES, execute, query
+from tests.unit.cli.project.support import KEY, result, run
+
+
+def backup_names():
+    return [backup["name"] for backup in result("backups")["backups"]]
+
+
+def files_in(folder):
+    return {path: path.read_bytes() for path in Path(folder).rglob("*") if path.is_file()}
+
+
+def test_backups_continue_after_a_restore_onto_a_new_server(new_server):
+    configure(with_shop(new_server()).url("shop"))
+    run("init")
+    run("backup")
+    older = backup_names()
+    new = new_server()
+    new.sql("CREATE DATABASE shop")
+    configure(new.url("shop"))
+    run("restore", "--dry-run")
+    assert_refused("PrefixOwnedByAnother")  # An empty server must not displace the real backups.
+
+    run("restore", "--yes")
+    run("restore", "--yes")
+    run("verify")
+    run("expire", "--keep-count", "1")
+    follow(run("status", code=1))
+    new.sql("INSERT INTO item VALUES (51)", database="shop")
+    newest = result("backup")["name"]
+    assert_healthy()
+    run("expire", "--keep-count", "1")
+    assert backup_names() == [newest, *older]
+
+    Path("new.key").write_text(KEY)
+    run("keys", "rotate", "--store", ".matriarch/backups", "--new-key", "new.key")
+    for name, rows in ((older[1], 50), ("latest", 51)):
+        run("restore", "--yes", "--backup", name, "--key-file", "new.key")
+        assert count_items(new) == rows
+    run("delete-backup", older[1], "--yes")
+    assert backup_names() == [newest, older[0]]
+
+
+def test_staging_does_not_take_over_the_store_of_production(new_server):
+    production = with_shop(new_server())
+    staging = new_server()
+    configure(production.url("shop"))
+    run("init", "--store", "shared")
+    before = files_in("shared")
+
+    configure(staging.url("shop"))
+    restored = run("restore", "--yes")
+    assert_refused("PrefixOwnedByAnother")
+    assert files_in("shared") == before
+
+    staging.sql("DELETE FROM item", database="shop")
+    follow(restored)  # by mistake
+    configure(production.url("shop"))
+    assert "[BackupAmbiguous]" in run("restore", "--yes", code=2).output
+    run("backup")
+    assert_healthy()
+    run("restore", "--yes")
+    assert count_items(production) == 50
+    configure(new_server().url("shop"))
+    assert "another database has backed up" in run("restore", "--dry-run").output
+
+
+def test_the_folder_of_an_operator_is_never_continued(new_server):
+    configure(with_shop(new_server()).url("shop"), f"BACKUP_STORE=operator\nBACKUP_ENCRYPTION_KEY={KEY}")
+    cluster = ClusterIdentity(namespace="shop", name="orders", uid="1")
+    ownership.claim(local(Path("operator").absolute()), cluster, "7", "2026-03-01T00:00:00.000Z")
+    before = files_in("operator")
+    assert_refused("PrefixOwnedByAnother")
+    assert "--same-database" not in run("backup", "--same-database", code=1).output
+    assert files_in("operator") == before
+
+
+def test_a_project_that_was_only_moved_keeps_its_folder(tmp_path):
+    Path("old").mkdir()
+    os.chdir("old")
+    execute(Path("app.db"), NOTES)
+    configure("file:./app.db")
+    run("init", "--store", str(tmp_path / "shared"))
+    os.chdir(shutil.move(tmp_path / "old", tmp_path / "new"))
+    assert_healthy()
+    run("backup")
+    assert {backup["folder"] for backup in result("backups")["backups"]} == {str(tmp_path / "shared")}
+
+
+@pytest.mark.parametrize("changes_settings_first", [False, True])
+def test_backups_continue_after_a_move(new_server, bucket, changes_settings_first):
+    execute(Path("app.db"), NOTES)
+    configure("file:./app.db", bucket)
+    run("init")
+    (of_file,) = backup_names()
+    server = new_server()
+    server.sql("CREATE DATABASE shop")
+    if changes_settings_first:
+        configure(server.url("shop"), bucket)
+    moved = run("move", "--url", "file:./app.db", "--to", server.url("shop"), "--create-schema")
+    if not changes_settings_first:
+        run("backup")
+        configure(server.url("shop"), bucket)
+
+    assert [store["ok"] for store in result("backup", code=1)["stores"]] == [True, False]
+    follow(moved)
+    assert_healthy()
+    server.sql("DELETE FROM note", database="shop")
+    run("restore", "--yes")
+    assert server.sql("SELECT count(*) FROM note", database="shop") == [(2,)]
+    assert of_file in backup_names()
+    run("restore", "--backup", of_file, "--to", "file:./old.db")
+    assert query(Path("old.db"), "SELECT count(*) FROM note") == [2]
+
+
+def test_serve_restores_onto_a_new_server_and_continues(new_server):
+    old = new_server()
+    old.sql("CREATE TABLE item AS SELECT 1 AS id")
+    configure(old.url())
+    run("init")
+    new = new_server()
+    configure(new.url())
+
+    async def completed(operation):
+        await operation.ended.wait()
+        assert operation.state == "Complete", operation.message
+
+    async def recover():
+        async with asyncio.timeout(300), local_backend(read_settings(ServeOptions()), samples=False) as backend:
+            backups = backend.repository
+            assert not (await backend.backup_health(Selection()))["healthy"]
+            for name in ("first", "second"):
+                restore = Operation("Restore", name)
+                await completed(await backups.start_restore(restore, {"backupId": "latest"}, await backups.stored()))
+                await completed(backups.start_backup(Operation("Backup", name, is_scheduled=True), {}))
+            assert (await backend.backup_health(Selection()))["healthy"]
+            assert (await backend.backups(Selection(), 10))["total"] == 3
+
+    asyncio.run(recover())
+    assert count_items(new, "postgres") == 1
+
+
+def test_health_follows_the_other_preconditions_of_a_backup(new_server):
+    server = new_server()
+    server.sql("CREATE ROLE app LOGIN", "CREATE DATABASE shop OWNER app")
+    forced = "ALTER TABLE item ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY"
+    server.sql("CREATE TABLE item (id int)", forced, database="shop", user="app")
+    server.sql("CREATE SCHEMA provider CREATE TABLE hidden (id int)", database="shop")
+    configure(server.url("shop", "app"))
+    run("init")
+    assert_healthy()  # An owner's backup reads the first table and omits the second.
+
+    server.sql("CREATE TABLE secret (id int)", database="shop")
+    assert_refused("PermissionDenied")
+
+    configure(server.url(""))
+    assert_healthy()
+    server.sql("CREATE DATABASE closed ALLOW_CONNECTIONS false")
+    assert_refused("DatabaseClosed")
