@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import asyncio
 import re
+import shlex
 import sqlite3
+import sys
 from collections.abc import AsyncIterator
 from contextlib import closing
 from pathlib import Path
@@ -17,6 +19,8 @@ from dev.containers.rootfs import Rootfs
 from tests.dashboard.standalone import serve
 from tests.dashboard.tab import MARKUP, open_tab
 from tests.insights.workload_server import Postgres
+from tests.sqlite.support import NOTES, execute
+from tests.sqlite.support import query as read_column
 
 TABLE = '"' + MARKUP.replace('"', '""') + '"'
 
@@ -185,3 +189,33 @@ async def test_sqlite_backup_restore_and_a_server_that_stops(browser: Browser, t
 
     with closing(sqlite3.connect(tmp_path / "copy.db")) as database:
         assert database.execute("SELECT text FROM notes").fetchall() == [("kept",)]
+
+
+async def test_one_database_shows_how_to_restore_and_nothing_of_a_cluster(browser: Browser, tmp_path: Path) -> None:
+    file = tmp_path / "notes.db"
+    execute(file, NOTES)
+    with serve(tmp_path, f"file:{file}") as (address, _):
+        async with open_tab(browser, address) as tab:
+            main = tab.page.locator("main")
+            await tab.page.goto(address)
+            await expect(main).to_contain_text("only on this machine")
+            await expect(main).to_contain_text("backups are healthy")
+            await expect(main).not_to_contain_text(re.compile("Topology|Conditions|primary"))
+            await tab.audit("single-overview")
+
+            await tab.open("backups")
+            await expect(tab.card("Backups").locator("[data-label=Rows]")).to_have_text("2")
+            await expect(main).not_to_contain_text(re.compile("Point-in-time|drill|Kubernetes"))
+            command = await tab.card("How to restore").locator(".code code").inner_text()
+            await tab.audit("single-backups")
+
+            (tmp_path / "store/owner.json").write_text('{"system_identifier": "7"}')
+            await expect(main).to_contain_text("The next backup would fail")
+            await tab.audit("single-refused")
+
+    file.unlink()
+    restore = await asyncio.create_subprocess_exec(
+        sys.executable, "-m", "matriarch.cli.main", *shlex.split(command)[1:]
+    )
+    assert await asyncio.wait_for(restore.wait(), 120) == 0
+    assert read_column(file, "SELECT count(*) FROM note") == [2]

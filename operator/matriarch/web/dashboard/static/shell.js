@@ -102,7 +102,7 @@ function clusterContent({ cluster, page, params }, session) {
       .filter(Boolean)
       .join(" · "),
     actions: summary && actions.map((action) => action && actionButton(action, context)),
-    body: withData(resource, "this cluster", () => [
+    body: withData(resource, session.mode === "local" ? "this database" : "this cluster", () => [
       INSTANCE_PAGES.includes(page) && outageNotice(resource.data),
       drawPage(context),
     ]),

@@ -4,7 +4,8 @@ import { actionButton } from "../actions/dialog.js";
 import { isRestorable, restoreToCopy } from "../actions/restore.js";
 import * as api from "../api.js";
 import { badge, card, notice, stateBadge, stats, table, time } from "../components/basics.js";
-import { commandBlock } from "../components/code.js";
+import { codeBlock, commandBlock } from "../components/code.js";
+import { onlyLocalNotice } from "../components/only-local.js";
 import { emptyState, withData } from "../components/states.js";
 import { timeline } from "../components/timeline.js";
 import { h } from "../core/dom.js";
@@ -29,12 +30,16 @@ export function backupsPage(context) {
   const [recovery, list] = [api.recovery(context.cluster), api.backups(context.cluster)];
   const health = api.backupHealth(context.cluster).data;
   const { drills = [], restores = [], windows = [] } = recovery.data ?? {};
+  const isLocal = context.session.mode === "local";
+  const backups = list.data?.backups ?? [];
   return [
     health?.healthy === false && notice("warning", "Backups need attention.", health.message),
-    withData(recovery, "the restorable range", (data) => [
-      keyFigures(data),
-      restorableRange(data, list.data?.backups ?? []),
-    ]),
+    onlyLocalNotice(recovery.data),
+    withData(recovery, "the restorable range", (data) =>
+      isLocal
+        ? [localFigures(data, backups), restoreCard(data, backups)]
+        : [clusterFigures(data), restorableRange(data, backups)],
+    ),
     withData(list, "backups", (data) => backupList(data, context)),
     drills.length > 0 &&
       card(
@@ -58,23 +63,56 @@ function undoCard(cluster) {
   return card("Undo a mistake", null, h("div.card-body.stack", h("p.prose", text), command));
 }
 
-function keyFigures({ newestBackupAt, schedules, drills: [drill], windows }) {
+function restoreCard({ restoreCommand }, backups) {
+  if (!restoreCommand || !backups.some(isRestorable)) return null;
+  const steps = [
+    "Stop the application, and run this in the folder where this server was started",
+    restoreCommand.endsWith(" URL") && ", with the database's URL in place of `URL`",
+    ". It asks first, restores the newest backup, and keeps the replaced data. For an older one, add `--backup NAME`.",
+  ];
+  const command = codeBlock("restore command", restoreCommand);
+  return card("How to restore", null, h("div.card-body.stack", h("p.prose", steps), command));
+}
+
+function lastBackup({ newestBackupAt }) {
+  return {
+    label: "Last backup",
+    value: newestBackupAt ? time(newestBackupAt) : "Never",
+    detail: newestBackupAt && format.dateTime(newestBackupAt),
+    tone: !newestBackupAt && "warning",
+  };
+}
+
+function nextBackup({ schedules }) {
   const [next] = schedules
     .filter((s) => s.nextRun && !s.suspended)
     .sort((a, b) => new Date(a.nextRun) - new Date(b.nextRun));
+  return {
+    label: "Next backup",
+    value: next ? time(next.nextRun) : "Not scheduled",
+    detail: next ? `${next.cron} (${next.timeZone})` : "no active schedule",
+  };
+}
+
+// Without a schedule in this process, the next backup is unknown: cron or `matriarch serve` may take it.
+function localFigures(recovery, backups) {
+  const newest = backups.find(isRestorable);
+  const oldest = recovery.oldestBackupAt;
+  return stats([
+    lastBackup(recovery),
+    newest?.rows != null && { label: "Rows", value: format.number(newest.rows), detail: "in the last backup" },
+    oldest && { label: "Oldest backup", value: time(oldest), detail: format.dateTime(oldest) },
+    recovery.schedules.length > 0 && nextBackup(recovery),
+  ]);
+}
+
+function clusterFigures(recovery) {
+  const { drills, windows } = recovery;
+  const [drill] = drills;
   const covered = windows.reduce((sum, { start, end }) => sum + (new Date(end) - new Date(start)) / 1000, 0);
   return stats([
-    {
-      label: "Last backup",
-      value: newestBackupAt ? time(newestBackupAt) : "Never",
-      detail: newestBackupAt && format.dateTime(newestBackupAt),
-      tone: !newestBackupAt && "warning",
-    },
-    {
-      label: "Next backup",
-      value: next ? time(next.nextRun) : "Not scheduled",
-      detail: next ? `${next.cron} (${next.timeZone})` : "no active schedule",
-    },
+    lastBackup(recovery),
+    nextBackup(recovery),
     {
       label: "Point-in-time recovery",
       value: windows.length ? format.seconds(covered) : "Not available",
@@ -111,6 +149,7 @@ function backupList({ backups, total }, context) {
       cell: (b) => [b.name, h("div.muted", b.state === "Complete" ? traits(b) : b.message)],
     },
     { title: "State", cell: stateCell },
+    context.session.mode === "local" && { title: "Rows", class: "numeric", cell: (b) => format.number(b.rows) },
     { title: "Size", class: "numeric", cell: (b) => format.bytes(b.sizeBytes) },
     { title: "Stored", class: "numeric", cell: (b) => format.bytes(b.storedBytes) },
     { title: "Duration", class: "numeric", cell: duration },

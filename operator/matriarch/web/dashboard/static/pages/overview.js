@@ -6,6 +6,7 @@ import { findingSummary, noFindings } from "../components/finding.js";
 import { icon } from "../components/icons.js";
 import { memberList } from "../components/members.js";
 import { metricsSection, selectedRange } from "../components/metrics.js";
+import { onlyLocalNotice } from "../components/only-local.js";
 import { errorState, loading } from "../components/states.js";
 import { topology } from "../components/topology.js";
 import { h } from "../core/dom.js";
@@ -27,22 +28,26 @@ const CONDITION_COLUMNS = [
   { title: "Changed", class: "numeric", cell: (c) => time(c.since) },
 ];
 
-export function overviewPage({ cluster, overview, params }) {
+export function overviewPage({ cluster, overview, params, session }) {
   const { summary, replication } = overview;
   const history = api.metrics(cluster, selectedRange(params));
   const names = replication.nodes.map(({ name }) => name).sort();
   const failover = replication.lastFailoverAt && [" · last failover ", time(replication.lastFailoverAt)];
+  const isLocal = session.mode === "local";
+  const isSingle = isLocal && replication.nodes.length < 2;
   return [
     problems(overview),
-    keyFigures(overview, history.data),
+    isLocal && onlyLocalNotice(api.recovery(cluster).data),
+    keyFigures(overview, history.data, isSingle),
     replication.topology && memberList(cluster, replication.topology),
     h(
       "div.overview-columns",
-      card("Topology", h("span.muted", MODES[replication.mode], failover), topology(summary, replication, names)),
+      !isSingle &&
+        card("Topology", h("span.muted", MODES[replication.mode], failover), topology(summary, replication, names)),
       worstFindings(cluster),
     ),
     metricsSection(history, params, names),
-    overview.conditions.length > 0 && conditionList(overview.conditions),
+    !isLocal && overview.conditions.length > 0 && conditionList(overview.conditions),
   ];
 }
 
@@ -76,23 +81,24 @@ function conditionList(conditions) {
 }
 
 // Figures come only from recent samples. An old value would pass for a current one.
-function keyFigures({ summary, replication, storage }, history) {
+function keyFigures({ summary, replication, storage }, history, isSingle) {
   const recent = history?.points.filter((point) => Date.now() / 1000 - point.time < 3 * history.stepSeconds + 60) ?? [];
   const primary = recent.findLast((point) => point.instance === summary.primary) ?? recent.at(-1) ?? {};
   const traffic = summary.primary ? primary : {}; // a replica has the same size, but other clients
   const volumeBytes = primary.volumeBytes ?? storage.volumeBytes;
   const freeBytes = primary.volumeUsedBytes == null ? storage.freeBytes : volumeBytes - primary.volumeUsedBytes;
   const isPostgres = summary.engine === "postgresql";
+  const where = isSingle ? "" : " on primary";
   return stats([
     isPostgres && {
       label: "Throughput",
       value: format.number(traffic.transactionsPerSecond),
-      detail: "transactions/s on primary",
+      detail: `transactions/s${where}`,
     },
     isPostgres && {
       label: "Connections",
       value: format.number(traffic.connections),
-      detail: primary.maxConnections ? `of ${format.number(primary.maxConnections)} on primary` : "on primary",
+      detail: primary.maxConnections ? `of ${format.number(primary.maxConnections)}${where}` : where,
       tone: traffic.connections > 0.8 * primary.maxConnections && "warning",
     },
     replication.nodes.length > 1 && {
@@ -124,5 +130,6 @@ function worstFindings(cluster) {
   const skipped =
     data.skipped.length > 0 &&
     h("a", { href: clusterLink(cluster, "findings") }, `${format.plural(data.skipped.length, "check")} skipped`);
-  return card("Findings", h("span.row", skipped, all), items.length ? h("ul.list", items) : noFindings(data));
+  const links = h("span.row", skipped, skipped && all && h("span.muted", "·"), all);
+  return card("Findings", links, items.length ? h("ul.list", items) : noFindings(data));
 }
