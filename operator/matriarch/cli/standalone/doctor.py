@@ -12,7 +12,7 @@ from datetime import UTC, datetime
 from functools import cache, partial
 from pathlib import Path
 
-from matriarch.backup.postgresql.owner.limits import read_restore_limits
+from matriarch.backup.postgresql.owner.limits import RestoreLimits, read_restore_limits
 from matriarch.backup.postgresql.wal_archive.overview import read_recent
 from matriarch.cli.doctor.backups import BackupFacts, check_backups
 from matriarch.cli.doctor.check import Area, Check, Problem, listed
@@ -74,6 +74,8 @@ async def _check_area(subject: Subject, area: Area, stores: Sequence[BackupFacts
             return [Check("store", "skip", "No store was given.", "Add --store.")]
         unused = unused_settings(Project.find()) if subject.uses_configured_stores else []
         checks = list(dict.fromkeys(check for facts in stores for check in check_backups(facts)))
+        if url and not is_sqlite_url(url):
+            checks += await _lock_checks(url)
         return checks + [Check("settings", "warn", each, "Correct or remove it.") for each in unused]
     if url is None:
         return [Check("connectivity", "skip", "No database was given.", "Add --url, or export DATABASE_URL.")]
@@ -103,16 +105,31 @@ async def _check_area(subject: Subject, area: Area, stores: Sequence[BackupFacts
     return check_migrations(replace(facts, backup=store.latest if store else None, backups_known=store is not None))
 
 
-async def _with_restore_obstacle(facts: MigrationFacts, url: str) -> MigrationFacts:
+async def _restore_limits(url: str) -> RestoreLimits | None:
+    """Return None if they cannot be read."""
     try:
         server = Server.from_url(url)
         async with (
             asyncio.timeout(HISTORY_TIMEOUT),
             server.session(server.database or "postgres", name="matriarch doctor") as session,
         ):
-            return replace(facts, restore_obstacle=(await read_restore_limits(session)).obstacle)
+            return await read_restore_limits(session)
     except (*ERRORS, MatriarchError):
+        return None
+
+
+async def _lock_checks(url: str) -> list[Check]:
+    limits = await _restore_limits(url)
+    if limits is None or limits.lock_warning is None:
+        return []
+    return [Check("settings", "warn", limits.lock_warning, "Change the server's setting before you need a restore.")]
+
+
+async def _with_restore_obstacle(facts: MigrationFacts, url: str) -> MigrationFacts:
+    limits = await _restore_limits(url)
+    if limits is None:
         return replace(facts, backup_unchecked="The objects that a restore would replace could not be read.")
+    return replace(facts, restore_obstacle=limits.obstacle)
 
 
 async def _migration_facts(url: str, directory: Path, tool: Tool) -> MigrationFacts:

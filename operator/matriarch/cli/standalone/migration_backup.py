@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import getpass
 import os
-from contextlib import AbstractAsyncContextManager
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
 from dataclasses import replace
 from pathlib import Path
 from typing import Literal
 
+from matriarch.backup.postgresql.load.locales import MISSING_LOCALE
 from matriarch.cli.options import StoreOptions
 from matriarch.cli.standalone.backups.own_folder import folder_for_backup
 from matriarch.cli.standalone.context import StoreAccess, create_directory
@@ -53,9 +55,10 @@ class MigrationBackup:
         warn(*warnings)
         return name
 
-    def restore(self, name: str, url: str, *, loopback: bool = False) -> AbstractAsyncContextManager[Copy]:
+    @asynccontextmanager
+    async def restore(self, name: str, url: str, *, loopback: bool = False) -> AsyncIterator[Copy]:
         """Restore the backup `name` into a temporary copy of the database at `url`."""
-        return restored_copy(
+        async with restored_copy(
             self.access.open(),
             self._keys,
             name,
@@ -63,7 +66,9 @@ class MigrationBackup:
             allow_unencrypted=not self._keys,
             tracker=self.access.tracker,
             stop=self.access.stop,
-        )
+        ) as copy:
+            warn(*(warning for warning in self.access.tracker.warnings if warning.startswith(MISSING_LOCALE)))
+            yield copy
 
     async def rehearse(
         self, name: str, url: str, source: MigrationSource, timeouts: Timeouts, progress: ProgressCallback
