@@ -6,6 +6,7 @@ A superuser takes the same path, because the superuser's restore creates roles a
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 import re
 from dataclasses import replace
@@ -16,6 +17,7 @@ import asyncpg
 
 from matriarch.backup.postgresql.databases import BEFORE
 from matriarch.backup.postgresql.load import target
+from matriarch.backup.postgresql.load.parallel import check_tool
 from matriarch.backup.postgresql.load.request import RestoreRequest
 from matriarch.backup.postgresql.owner.loader import SchemaLoader
 from matriarch.backup.postgresql.owner.plan import RestoreScope
@@ -102,6 +104,8 @@ async def copy(request: CopyRequest, database: Database, destination: Server) ->
     server, facts = await check_destination(
         destination, source, origin.major, scrubs=request.scrub is not None, confirmed=request.confirmed
     )
+    if request.backup.body.directory is not None:
+        await asyncio.to_thread(check_tool, request.backup)
     task = RestoreTask(backup=request.backup.body.name, mode="in-place", restore_id="copy", locale_fallback=True)
     restore = RestoreRequest(
         store=request.store, servers=[server], keys=(), task=task, tracker=request.tracker, stop=request.stop

@@ -25,7 +25,7 @@ from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from typing import IO
 
-from matriarch.backup.postgresql.installed_tools import find_tool, tool_error, tool_version  # noqa: F401
+from matriarch.backup.postgresql.installed_tools import find_tool, tool_error
 from matriarch.common.cancellation import StopFlag
 from matriarch.common.errors import Unavailable
 from matriarch.common.reasons import Reason

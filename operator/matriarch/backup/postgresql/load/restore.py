@@ -21,6 +21,7 @@ from dataclasses import replace
 from matriarch.backup.postgresql import databases, interrupted_import, subscriptions
 from matriarch.backup.postgresql.amcheck import amcheck
 from matriarch.backup.postgresql.dump import directory_objects
+from matriarch.backup.postgresql.installed_tools import find_tool, tool_error, tool_version
 from matriarch.backup.postgresql.load import (
     created_roles,
     disk_space,
@@ -44,7 +45,6 @@ from matriarch.backup.postgresql.logical.properties import last_options
 from matriarch.backup.postgresql.owner.into_postgres import is_operator_server, restore_into_postgres
 from matriarch.backup.postgresql.owner.restore import restore_as_owner
 from matriarch.backup.postgresql.owner.schemas import read_schemas
-from matriarch.backup.postgresql.subprocesses import find_tool, tool_version
 from matriarch.common.cancellation import StopFlag
 from matriarch.common.error_text import safe_error_text
 from matriarch.common.errors import Corrupt, MatriarchError, Refused, Unavailable
@@ -104,7 +104,7 @@ async def restore(request: RestoreRequest) -> RestoreResult:
 async def _restore(request: RestoreRequest, opened: OpenedManifest) -> RestoreResult:
     task = request.task
     wanted = _select_databases(opened, task)
-    await asyncio.to_thread(_check_tools, wanted, task)
+    await asyncio.to_thread(_check_tools, wanted, task, opened.body.origin.major)
     if opened.body.directory is not None:
         await asyncio.to_thread(check_tool, opened)
     request.tracker.warnings += [
@@ -161,7 +161,7 @@ async def _restore_databases(
 ) -> RestoreResult:
     task = request.task
     if task.amcheck:
-        find_tool("pg_amcheck")
+        find_tool("pg_amcheck", facts.major)
     session = await server.connect("postgres", name="matriarch restore")
     try:
         wanted = await _skip_unloadable_postgres(request, session, wanted)
@@ -244,14 +244,12 @@ async def _skip_unloadable_postgres(
     return others
 
 
-def _check_tools(wanted: list[Database], task: RestoreTask) -> None:
-    major, minor = tool_version("psql")
+def _check_tools(wanted: list[Database], task: RestoreTask, backup_major: int) -> None:
+    major, minor = tool_version("psql", backup_major)
     first = max(major, min(_RESTRICT))  # Older major versions never gained \restrict.
     if any(d.restricted for d in wanted) and (major, minor) < (first, _RESTRICT.get(first, 0)):
-        raise Refused(
-            f"psql {major}.{minor} is too old for this dump; install {first}.{_RESTRICT[first]} or later.",
-            reason=Reason.VERSION_UNSUPPORTED,
-        )
+        problem = f"psql {major}.{minor} is too old for this dump; install {first}.{_RESTRICT[first]} or later."
+        raise tool_error(problem, "psql", max(first, backup_major))
     if not task.trust_source and (loose := [d.name for d in wanted if not d.restricted]):
         raise Refused(
             f"The dump of {loose[0]} was made by a pg_dump that does not restrict psql meta-commands, so a "

@@ -13,10 +13,10 @@ from matriarch.jobs.spec import RestoreTask
 
 
 def check(version: tuple[int, int], monkeypatch: pytest.MonkeyPatch, *, restricted: bool, trust: bool = False) -> None:
-    monkeypatch.setattr(restore, "tool_version", lambda _: version)
+    monkeypatch.setattr(restore, "tool_version", lambda *_: version)
     dump: Any = SimpleNamespace(name="shop", restricted=restricted)
     task = RestoreTask(backup="latest", mode="new", restore_id="r", trust_source=trust, amcheck=False)
-    restore._check_tools([dump], task)
+    restore._check_tools([dump], task, 17)
 
 
 @pytest.mark.parametrize(
