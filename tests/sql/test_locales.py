@@ -27,7 +27,7 @@ UPDATE pg_db_role_setting SET setconfig = '{lc_time=LOCALE}';
 
 @pytest.fixture
 def back_up(source, target, tmp_path, monkeypatch):
-    def take(locale: str, schema: str = SCHEMA) -> tuple[str, str]:
+    def take(locale: str, schema: str = SCHEMA, form: str = "plain") -> tuple[str, str]:
         async def with_locale(*arguments, **options):
             return replace(await read_properties(*arguments, **options), collate=locale, ctype=locale)
 
@@ -38,7 +38,7 @@ def back_up(source, target, tmp_path, monkeypatch):
         target.sql("CREATE ROLE app LOGIN CREATEDB", "postgres", "postgres")
         (tmp_path / "store").mkdir()
         store = ("--store", str(tmp_path / "store"))
-        matriarch("backup", "--url", source.url("postgres"), *store)
+        matriarch("backup", "--url", source.url("postgres"), "--format", form, *store)
         return store
 
     return take
@@ -49,9 +49,9 @@ def assert_usable(target, locale: str) -> None:
     assert rows == [f'É|É|É|COLLATE "{locale}"']
 
 
-@pytest.mark.parametrize("user", ["postgres", "app"])
-def test_restore_finds_another_spelling(target, back_up, user):
-    result = matriarch("restore", *back_up(OTHER_SPELLING), "--to", target.url(user))
+@pytest.mark.parametrize(("user", "form"), [("postgres", "plain"), ("postgres", "directory"), ("app", "plain")])
+def test_restore_finds_another_spelling(target, back_up, user, form):
+    result = matriarch("restore", *back_up(OTHER_SPELLING, form=form), "--to", target.url(user))
     assert not [warning for warning in result["warnings"] if "locale" in warning]
     assert_usable(target, OTHER_SPELLING)
 
