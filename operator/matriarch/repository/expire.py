@@ -18,7 +18,7 @@ from matriarch.repository import catalog, integrity, lineage, names, ownership, 
 from matriarch.repository.catalog import Catalog
 from matriarch.repository.crypto.format import canonical
 from matriarch.repository.crypto.keys import Kek
-from matriarch.repository.inventory import DefectKind, inspect_backups
+from matriarch.repository.inventory import DefectKind, StoredBackup, inspect_backups, read_inventory
 from matriarch.repository.manifest import Manifest
 from matriarch.repository.manifest_index import BrokenManifest
 from matriarch.repository.spec import ClusterIdentity, Retention
@@ -40,10 +40,14 @@ class Expired:
 
 def gather_facts(store: Store, known: Catalog, keys: Iterable[Kek], rules: Retention) -> list[BackupFact]:
     """Collect the retention facts of each backup. `plan_retention` weighs a failed check apart from other defects."""
+    return _facts(known, inspect_backups(store, known, keys), rules)
+
+
+def _facts(known: Catalog, backups: Iterable[StoredBackup], rules: Retention) -> list[BackupFact]:
     parents = known.parents
     passing = restorable_backups({backup: backup not in rules.unrestorable for backup in parents}, parents)
     facts = []
-    for backup in inspect_backups(store, known, keys):
+    for backup in backups:
         body = backup.manifest.body
         facts.append(
             BackupFact(
@@ -67,6 +71,12 @@ def gather_facts(store: Store, known: Catalog, keys: Iterable[Kek], rules: Reten
 def plan(
     store: Store, known: Catalog, keys: Iterable[Kek], rules: Retention, now: datetime, uid: str = ""
 ) -> RetentionPlan:
+    return _plan(store, known, gather_facts(store, known, keys, rules), rules, now, uid)
+
+
+def _plan(
+    store: Store, known: Catalog, facts: list[BackupFact], rules: Retention, now: datetime, uid: str
+) -> RetentionPlan:
     if (why := _hold_reason(store, known, rules, now, uid)) is not None:
         return RetentionPlan({m.body.id: (why,) for m in known.manifests}, (), frozen=why)
     policy = RetentionPolicy(
@@ -82,7 +92,7 @@ def plan(
         window=None if rules.window_days is None else timedelta(days=rules.window_days),
         asked=None if rules.asked is None else names.parse_timestamp(rules.asked),
     )
-    return plan_retention(gather_facts(store, known, keys, rules), policy, now)
+    return plan_retention(facts, policy, now)
 
 
 def _hold_reason(store: Store, known: Catalog, rules: Retention, now: datetime, uid: str) -> str | None:
@@ -120,10 +130,11 @@ def retain(
         ownership.check_owner(store, store.get(ownership.OWNER), system_identifier)
     if uid:
         sharing.write_note(store, uid)
-    known = catalog.read_catalog(store)
+    inventory = read_inventory(store, keys)
+    known = inventory.catalog
     # Use the store's clock. A wrong local clock could expire every backup at once.
     now = store.now()
-    planned = plan(store, known, keys, rules, now, uid)
+    planned = _plan(store, known, _facts(known, inventory.backups, rules), rules, now, uid)
     by_id = {m.body.id: m for m in known.manifests}
     deleted = [] if deleted is None else deleted
     stays = None
@@ -182,9 +193,10 @@ def delete(
     Before deleting anything, raises Refused with LastGoodBackup if no good backup would remain, or with
     NeededByIncrement if a remaining backup depends on a named one.
     """
-    known = catalog.read_catalog(store)
+    inventory = read_inventory(store, keys)
+    known = inventory.catalog
     chosen = {m.body.id: m for m in (catalog.find(store, name) for name in wanted)}
-    facts = gather_facts(store, known, keys, Retention(unrestorable=damaged))
+    facts = _facts(known, inventory.backups, Retention(unrestorable=damaged))
     whole = [f for f in facts if f.good and not f.failed] or [f for f in facts if f.good]
     good = [f.id for f in whole if f.opened] or [f.id for f in whole]
     if not allow_last_good and good and chosen.keys() >= set(good):

@@ -5,6 +5,7 @@ Release 0.3 stored no records. Its restore points are derived from the names of 
 
 from __future__ import annotations
 
+import contextlib
 import json
 import re
 import time
@@ -13,7 +14,7 @@ from datetime import datetime, timedelta
 
 from matriarch.backup.postgresql.recovery.backup_choice import choose_backup
 from matriarch.backup.postgresql.wal_archive.keyring import Keyring
-from matriarch.backup.postgresql.wal_archive.point_records import RecordName, list_records
+from matriarch.backup.postgresql.wal_archive.point_records import RecordName, list_records, stream_records
 from matriarch.backup.postgresql.wal_archive.restorable import ArchiveReader, end_of, require_route
 from matriarch.backup.postgresql.wal_archive.wal_repository import WalRepository
 from matriarch.common.errors import Corrupt, Refused
@@ -48,6 +49,11 @@ class MemberFolder:
         self.path = f"{job.spec.cluster.namespace}/{job.spec.cluster.name}-{member}-{system}"
         self.store = open_store(job.spec.required_store.below(self.path), job.stop)
         self._archive = ArchiveReader(self.store, job.keys, int(system))
+
+    def records_since_backup(self) -> list[RecordName]:
+        newest = next(ManifestIndex(self.store).walk(), None)
+        since = datetime.fromisoformat(newest.body.started) if newest else None
+        return [name for _, name in stream_records(self.store, since)]
 
     def read_record(self, name: RecordName) -> PointRecord:
         keyring = Keyring(self._job.keys, time.time)
@@ -84,9 +90,19 @@ def run(job: Job, task: LocateTask) -> Result:
 
 def _locate_cluster(job: Job, task: LocateTask) -> Located:
     first = _first_member(job, task)
-    recorded = list(list_records(first.store).values())
+    if recent := _matching(first.records_since_backup(), task):
+        with contextlib.suppress(Refused, Corrupt):  # The error should name an earlier point that is complete.
+            return _locate_among(job, first, recent, task)
+    return _locate_among(job, first, list(list_records(first.store).values()), task)
+
+
+def _matching(recorded: list[RecordName], task: LocateTask) -> list[RecordName]:
     until = datetime.fromisoformat(task.time) if task.time else None
-    names = [n for n in recorded if task.name in (None, n.point) and (until is None or n.created <= until)]
+    return [n for n in recorded if task.name in (None, n.point) and (until is None or n.created <= until)]
+
+
+def _locate_among(job: Job, first: MemberFolder, recorded: list[RecordName], task: LocateTask) -> Located:
+    names = _matching(recorded, task)
     if task.page and names:
         return _describe(first, first.read_record(names[-1]), task.page)
     if first.member != COORDINATOR:
@@ -95,7 +111,7 @@ def _locate_cluster(job: Job, task: LocateTask) -> Located:
         return _locate_writer(job, first, first.read_record((names or recorded[:1])[-1]) if recorded else None, task)
     if names:
         return _locate_point(job, first, names)
-    if until is not None:
+    if task.time:
         oldest = f" The oldest is of {timestamp(recorded[0].created)}." if recorded else ""
         raise Refused(f"No restore point is recorded before {task.time}.{oldest}", reason=Reason.TARGET_TOO_EARLY)
     return _locate_unrecorded(job, first, task)

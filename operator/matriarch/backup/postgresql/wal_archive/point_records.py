@@ -55,8 +55,9 @@ def list_records(store: Store) -> dict[str, RecordName]:
     return dict(stream_records(store))
 
 
-def stream_records(store: Store) -> Iterator[tuple[str, RecordName]]:
-    for entry in store.list(FOLDER):
+def stream_records(store: Store, since: datetime | None = None) -> Iterator[tuple[str, RecordName]]:
+    after = f"{FOLDER}/{since.astimezone(UTC):%Y%m%dT%H%M%S}" if since else ""
+    for entry in store.list(FOLDER, after=after):
         text = entry.key.removeprefix(f"{FOLDER}/").removesuffix(ENCRYPTED).removesuffix(PLAIN)
         if _NAME.fullmatch(text):
             yield entry.key, RecordName(text, "record")

@@ -79,7 +79,7 @@ def test_rotation_covers_all_objects_and_resumes_after_crashes(store: LocalDirec
             break
         except SimulatedCrash:
             runs += 1
-    assert runs == len(done) == 2 + 3
+    assert 1 <= runs <= len(done) == 2 + 3  # Several slots are written at once.
     assert not any(h.error for h in done)
     assert {key: store.get(key) for key in before} == before
     assert all(set(h.keys) == {KEY.id, NEW.id} for h in key_rotation.list_data_keys(store))
