@@ -26,7 +26,7 @@ for major; do
     bin=/usr/lib/postgresql/$major/bin
     PGDATA=$(mktemp -d)
     export PGDATA PGHOST="$PGDATA" PGUSER=postgres
-    preload=matriarch_syncwait,matriarch_door,matriarch_log
+    preload=matriarch_syncwait,matriarch_door,matriarch_log,matriarch_space
     for library in timescaledb pg_cron pglogical pgaudit; do
         if [ -e "$bin/../lib/$library.so" ]; then preload=$preload,$library; fi
     done

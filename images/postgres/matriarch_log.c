@@ -7,6 +7,9 @@
  *
  * The counters are in a mapped file beside the Unix socket, because the monitor must be able to read them when the
  * server accepts no connection. operator/matriarch/monitor/error_counters.py reads the same layout.
+ *
+ * The postmaster exits with status 1 whichever way a child crashed. So the signal that ended the child is written to a
+ * second file there, for operator/matriarch/agent/postgres/crash.py.
  */
 #include "postgres.h"
 
@@ -28,6 +31,8 @@
 PG_MODULE_MAGIC;
 
 #define COUNTERS_FILE "matriarch_log.counters"
+#define SIGNAL_FILE "matriarch_log.signal"
+#define SIGNAL_MESSAGE "%s (PID %d) was terminated by signal %d: %s"	/* from LogChildExit() */
 
 typedef enum
 {
@@ -47,6 +52,7 @@ typedef struct
 
 static emit_log_hook_type next_hook = NULL;
 static Counters *counters = NULL;
+static char *signal_path = NULL;
 
 /* Matriarch's own sessions are not counted: the agent, for example, polls a server that is starting. */
 static bool
@@ -186,12 +192,35 @@ write_json(ErrorData *edata)
 	pfree(line.data);
 }
 
+/* Only the first signal is kept: the postmaster itself kills the other children if they are slow to exit. */
+static void
+record_signal(const ErrorData *edata)
+{
+	const char *number;
+	int			file;
+
+	if (IsUnderPostmaster || signal_path == NULL || edata->elevel != LOG)
+		return;
+	if (edata->message_id == NULL || strcmp(edata->message_id, SIGNAL_MESSAGE) != 0)
+		return;
+	/* The message may be translated. The signal is its first number after the PID. */
+	number = strrchr(edata->message, ')');
+	if (number == NULL || (number = strpbrk(number, "123456789")) == NULL)
+		return;
+	file = open(signal_path, O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC, 0600);
+	if (file < 0)
+		return;
+	dprintf(file, "%d", atoi(number));
+	close(file);
+}
+
 static void
 emit(ErrorData *edata)
 {
 	if (next_hook != NULL)
 		next_hook(edata);		/* first, because it may change or drop the message */
 	count(edata);
+	record_signal(edata);
 	if (!edata->output_to_server || in_error_recursion_trouble())
 		return;
 	if (Log_line_prefix != NULL && Log_line_prefix[0] != '\0')
@@ -200,17 +229,20 @@ emit(ErrorData *edata)
 	edata->output_to_server = false;
 }
 
+static char *
+beside_socket(const char *name)
+{
+	return psprintf("%.*s/%s", (int) strcspn(Unix_socket_directories, ","), Unix_socket_directories, name);
+}
+
 /* The file's blocks are allocated first, because writing to a hole on a full file system would end the server. */
 static Counters *
 map_counters(void)
 {
-	char	   *path;
+	char	   *path = beside_socket(COUNTERS_FILE);
 	void	   *mapped = MAP_FAILED;
 	int			file;
 
-	if (Unix_socket_directories == NULL || Unix_socket_directories[0] != '/')
-		return NULL;
-	path = psprintf("%.*s/" COUNTERS_FILE, (int) strcspn(Unix_socket_directories, ","), Unix_socket_directories);
 	file = open(path, O_RDWR | O_CREAT | O_CLOEXEC, 0600);
 	if (file >= 0 && (errno = posix_fallocate(file, 0, sizeof(Counters))) == 0)
 		mapped = mmap(NULL, sizeof(Counters), PROT_READ | PROT_WRITE, MAP_SHARED, file, 0);
@@ -229,5 +261,9 @@ _PG_init(void)
 		return;
 	next_hook = emit_log_hook;
 	emit_log_hook = emit;
+	if (Unix_socket_directories == NULL || Unix_socket_directories[0] != '/')
+		return;
 	counters = map_counters();
+	signal_path = beside_socket(SIGNAL_FILE);
+	unlink(signal_path);
 }

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import contextlib
+import signal
+import time
 
 import asyncpg
 import pytest
@@ -134,3 +136,38 @@ def test_single_instance_restarts_on_a_full_volume_by_releasing_its_ballast(kube
     _assert_has_rows(cluster, acknowledged)
     cluster.database().execute("INSERT INTO filler (data) VALUES ('x')")
     inside.vacate()
+
+
+@pytest.mark.parametrize("instances", [1, 3])
+def test_bulk_insert_leaves_space_for_reads_and_drop(kubectl: Kubectl, namespace: str, instances: int) -> None:
+    cluster = Cluster(kubectl, namespace, "bulk")
+    cluster.apply(size="2Gi", instances=instances, parameters={"autovacuum_naptime": "1h"})
+    cluster.wait_ready(timeout=240)
+    database = cluster.database()
+    database.execute("CREATE TABLE kept AS SELECT 1 AS id; CREATE TABLE big (x text STORAGE PLAIN)")
+    primary = Inside(cluster, cluster.primary)
+    replicas = [Inside(cluster, name) for name in cluster.instances() if name != primary.instance]
+    for replica in replicas:
+        replica.occupy(leave=30 * MB)  # they fill first, but the DROP needs one of them
+    primary.occupy(leave=60 * MB)
+    started = database.value("SELECT pg_postmaster_start_time()")
+    for _ in range(3):
+        with pytest.raises(asyncpg.DiskFullError):
+            database.execute(
+                "BEGIN READ WRITE; INSERT INTO big SELECT repeat('x', 4000) FROM generate_series(1, 50000)"
+            )
+    wait_condition(cluster, "Ready", "VolumeFull")
+    assert database.value("SELECT pg_postmaster_start_time()") == started
+
+    if not replicas:
+        primary.signal("checkpointer", signal.SIGKILL)
+    for _ in range(30):
+        assert condition_of(cluster, "Ready")["reason"] == "VolumeFull"
+        time.sleep(0.3)
+    assert database.value("SELECT count(*) FROM kept") == 1
+    database.execute("BEGIN READ WRITE; DROP TABLE big; COMMIT")
+
+    for inside in (primary, *replicas):
+        inside.vacate()
+    cluster.wait_ready(timeout=120)
+    database.execute("INSERT INTO kept VALUES (2)")

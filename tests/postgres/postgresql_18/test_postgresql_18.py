@@ -38,7 +38,7 @@ set -eu
 export PATH={bin_dir}:$PATH PGDATA=/var/lib/matriarch/pgdata PGHOST=/tmp
 initdb --no-sync --auth=trust >/dev/null
 pg_ctl --wait --log=/tmp/log start -o "-k /tmp -h '' -c wal_level=logical \
-  -c shared_preload_libraries=matriarch_syncwait,matriarch_door,matriarch_log,pglogical" >/dev/null
+  -c shared_preload_libraries=matriarch_syncwait,matriarch_door,matriarch_log,matriarch_space,pglogical" >/dev/null
 psql -XAtq -v ON_ERROR_STOP=1
 """
 

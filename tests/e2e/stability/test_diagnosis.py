@@ -1,0 +1,112 @@
+"""Diagnosis in an incident: the cause of a failover, a slot that stayed behind, and the load of a busy server."""
+
+import json
+import shlex
+import signal
+import time
+
+import pytest
+
+from dev.clients.kubectl import wait
+from dev.clients.product import Cluster
+from dev.host import DevError
+from dev.kubebox import cgroups
+from matriarch.decide.ha.failover_cause import describe_cause
+from tests.e2e.command_line.test_command_line import run
+from tests.e2e.inside import PSQL, Inside, condition_of, events
+from tests.postgres.monitor.monitored import Scrape
+
+pytestmark = [pytest.mark.timeout(600), pytest.mark.beside]
+
+BUSY = "DO $$ BEGIN LOOP PERFORM count(*) FROM (SELECT generate_series(1, 1000000)) x; END LOOP; END $$"
+
+
+def scrape(cluster, instance):
+    path = f"/api/v1/namespaces/{cluster.namespace}/pods/{instance}:9187/proxy/metrics"
+    return Scrape(cluster.kubectl.run("get", "--raw", path))
+
+
+def wait_for_cause(cluster, old_primary, cause):
+    expected = describe_cause(cause, old_primary)
+
+    def is_reported():
+        return cluster.status().get("lastFailoverCause") == expected or None
+
+    wait(expected, is_reported, timeout=60, show=lambda: str(cluster.status()))
+    cluster.wait_ready()
+
+
+def test_failover_causes(kubectl, namespace):
+    cluster = Cluster(kubectl, namespace, "causes")
+    cluster.apply(resources={"requests": {"cpu": "50m"}, "limits": {"memory": "512Mi"}})
+    cluster.wait_ready(timeout=240)
+
+    old = cluster.primary
+    with pytest.raises(DevError):
+        Inside(cluster, old).sql("SELECT length(repeat('private', 140000000))")
+    wait_for_cause(cluster, old, "memory" if cgroups.is_v2() else "process-memory")
+    assert "private" not in str([cluster.status(), events(cluster, "FailedOver")])
+
+    old = cluster.primary
+    Inside(cluster, old).signal("checkpointer", signal.SIGKILL)
+    wait_for_cause(cluster, old, "process-killed")
+
+    for options in (("--grace-period=0", "--force"), ("--wait=false",)):
+        old = cluster.primary
+        kubectl.run("delete", "pod", old, "-n", namespace, *options)
+        wait_for_cause(cluster, old, "deleted")
+    print(events(cluster, "FailedOver"))
+
+
+def test_slot_that_stays_on_the_old_primary(kubectl, namespace):
+    cluster = Cluster(kubectl, namespace, "slots")
+    cluster.apply(instances=2)
+    cluster.wait_ready(timeout=240)
+    old = Inside(cluster, "slots-1")
+    old.sql("SELECT pg_create_logical_replication_slot('plain', 'test_decoding')")
+    old.sql("SELECT pg_create_logical_replication_slot('protected', 'test_decoding', false, false, true)")
+
+    def is_copied():
+        old.sql("SELECT pg_log_standby_snapshot(), pg_replication_slot_advance('protected', pg_current_wal_lsn())")
+        return (
+            Inside(cluster, "slots-2").sql("SELECT 1 FROM pg_replication_slots WHERE synced AND NOT temporary") or None
+        )
+
+    def warnings():
+        return condition_of(cluster, "InstanceWarnings").get("message", "")
+
+    wait("a copy of the failover slot", is_copied, timeout=120, poll=2)
+    assert scrape(cluster, "slots-2").values("matriarch_replica_slot_inactive_seconds") == []
+    cluster.hand_over("slots-2")
+    wait("the warning", lambda: "plain" in warnings() or None, timeout=120, show=cluster.describe)
+    assert "protected" not in warnings()
+    checks = json.loads(run(cluster, "doctor", "-o", "json", codes=(0, 1)))["checks"]
+    (check,) = (each for each in checks if "pg_drop_replication_slot('plain')" in each["detail"])
+    assert check["result"] == "warn"
+    assert scrape(cluster, "slots-1").value("matriarch_replica_slot_inactive_seconds", slot_name="plain") > 0
+
+    kubectl.run(*shlex.split(check["detail"].partition("kubectl ")[2]))
+    wait("the end of the warning", lambda: "plain" not in warnings() or None, timeout=60, show=cluster.describe)
+
+
+def test_diagnosis_while_clients_use_up_the_cpu_limit(kubectl, namespace):
+    cluster = Cluster(kubectl, namespace, "busy")
+    cluster.apply(instances=1, resources={"limits": {"cpu": "300m", "memory": "1Gi"}})
+    cluster.wait_ready(timeout=240)
+    epoch = cluster.epoch()
+    inside = Inside(cluster, "busy-1")
+    client = shlex.join((*PSQL, "-d", "app", "-c", BUSY))
+    inside.run("sh", "-c", f"for _ in $(seq 20); do {client} >/dev/null 2>&1 & done")
+    wait("20 busy clients", lambda: len(inside.processes("] DO")) == 20 or None, timeout=120)
+    for _ in range(3):
+        started = time.monotonic()
+        assert len(json.loads(run(cluster, "activity", "-o", "json"))["statements"]) >= 20
+        print("activity", time.monotonic() - started)
+        metrics = scrape(cluster, "busy-1")
+        print("scrape", len(metrics.samples), metrics.value("pg_exporter_last_scrape_duration_seconds"))
+        assert metrics.value("pg_up") == 1
+        assert metrics.value("pg_settings_max_connections") == 100
+    started = time.monotonic()
+    assert "findings" in json.loads(run(cluster, "insights", "-o", "json", codes=(0, 1)))
+    print("insights", time.monotonic() - started)
+    assert cluster.epoch() == epoch
