@@ -24,7 +24,8 @@ class Rank(IntEnum):
     CONVENTIONAL = 0  # DATABASE_URL, or the choice of Prisma, Django or Alembic. Scripts rely on it since 0.5.
     CONFIGURED = 1  # another setting of the application
     POSSIBLE = 2  # a Compose service, a SQLite file, or a setting that may be another program's
-    AUXILIARY = 3  # for tests, a cache or the like; never taken unasked
+    COMMITTED = 3  # a SQLite file in Git, which is more often a sample or an index than live data
+    AUXILIARY = 4  # for tests, a cache or the like; never taken unasked
 
 
 @dataclass(frozen=True, slots=True)
@@ -33,6 +34,7 @@ class Candidate:
     origin: str
     rank: Rank = Rank.CONVENTIONAL
     reference: Reference | None = None  # None if later commands cannot read the setting
+    is_guess: bool = False  # No setting of the application names it.
 
     @property
     def identity(self) -> DatabaseIdentity:

@@ -41,6 +41,10 @@ def choose_database(root: Path, tool: ProjectTool | None) -> Candidate:
             require_published_port(root, candidates[0])
         lines = "".join(f"  {_describe(each)}\n      {_command_for(each)}\n" for each in candidates)
         usage(f"It is unclear which database the application uses:\n{lines}Run one of these commands, or {_USE_URL}.")
+    if chosen.is_guess:
+        warn(
+            f"No setting was found that names {DatabaseChoice(chosen.url).address}. Check that the application uses it."
+        )
     for other in candidates[1:]:
         if other.rank is not Rank.AUXILIARY:
             step = f"To use it instead, remove {PROJECT_FILE} and run `{_command_for(other)} --store NEW_FOLDER`."

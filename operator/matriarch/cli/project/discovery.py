@@ -13,6 +13,7 @@ from dataclasses import replace
 from pathlib import Path
 
 from matriarch.cli.project.candidates import Candidate, Rank, is_auxiliary
+from matriarch.cli.project.files import tracked_by_git
 from matriarch.cli.settings.env_file import decode
 from matriarch.cli.settings.project import DatabaseChoice, Project
 from matriarch.cli.settings.sources.compose import is_compose
@@ -29,7 +30,7 @@ from matriarch.cli.settings.sources.reference import (
 )
 from matriarch.cli.terminal import warn
 from matriarch.common.database_url import is_sqlite_url, sqlite_path
-from matriarch.common.database_variables import find_settings, is_main_setting, names_other_engine, standard_url
+from matriarch.common.database_variables import find_settings, is_main_setting, names_other_engine
 from matriarch.common.errors import Refused
 from matriarch.common.prisma_project import find_project
 from matriarch.common.project_folders import project_folders
@@ -66,9 +67,24 @@ class Discovery:
             with self._reading(self._tool.folder / "manage.py"):
                 self._add_django(self._tool)
         self._add_exported()
+        self._add_sqlite_files()
+        self.candidates = [self._with_reference(each) for each in self.candidates]
+
+    def _with_reference(self, candidate: Candidate) -> Candidate:
+        """Django's answer or an exported URL often comes from a dotenv file, which every command can read."""
+        if candidate.rank is Rank.CONVENTIONAL and candidate.file.name in ("", "manage.py"):
+            for each in self.candidates:
+                if is_dotenv(each.file.name) and _is_same_login(each, candidate):
+                    return replace(each, rank=candidate.rank)
+        return candidate
+
+    def _add_sqlite_files(self) -> None:
+        committed = tracked_by_git(self._sqlite_files)
         for file in self._sqlite_files:
-            rank = Rank.AUXILIARY if is_auxiliary(str(file)) else Rank.POSSIBLE
-            self._add(Candidate(f"file:{self._root / file}", "a search for SQLite files", rank))
+            rank = Rank.COMMITTED if file in committed else Rank.POSSIBLE
+            if is_auxiliary(str(file)):
+                rank = Rank.AUXILIARY
+            self._add(Candidate(f"file:{self._root / file}", "a search for SQLite files", rank, is_guess=True))
 
     def _add(self, candidate: Candidate) -> None:
         try:
@@ -104,7 +120,9 @@ class Discovery:
                 url = found.value.strip()
                 if found.file:
                     reference = Reference(Path(found.file), found.name)
-                    self._add_setting(reference, standard_url(url) or url, Rank.CONVENTIONAL)
+                    self._add_setting(
+                        reference, read_urls(self._root, reference.file).get(found.name, url), Rank.CONVENTIONAL
+                    )
                 else:
                     self._add(Candidate(url, "the environment"))
                 return
@@ -155,14 +173,22 @@ class Discovery:
         return any(each.identity.name == name and each.rank < Rank.AUXILIARY for each in self.candidates)
 
     def _add_setting(self, reference: Reference, url: str, rank: Rank) -> None:
-        candidate = Candidate(locate(self._root, reference.file, url), str(reference), rank, reference)
+        candidate = Candidate(
+            locate(self._root, reference.file, url),
+            str(reference),
+            rank,
+            reference,
+            is_guess=is_compose(reference.file.name),
+        )
         if is_sqlite_url(url) and not (path := sqlite_path(candidate.url)).exists():
             # The application may start a relative path elsewhere, as Flask does in `instance`.
             ending = "/" + os.path.relpath(path, application_folder(self._root, reference.file))
             matches = [file for file in self._sqlite_files if f"/{file}".endswith(ending)]
             if len(matches) == 1 and not is_auxiliary(str(matches[0])):
                 origin = f"a search for the file in {reference}"
-                candidate = Candidate(f"file:{self._root / matches[0]}", origin, max(rank, Rank.CONFIGURED))
+                candidate = Candidate(
+                    f"file:{self._root / matches[0]}", origin, max(rank, Rank.CONFIGURED), is_guess=True
+                )
             elif rank is Rank.CONFIGURED:
                 candidate = replace(candidate, rank=Rank.POSSIBLE)
         self._add(candidate)
@@ -170,10 +196,6 @@ class Discovery:
     def _add_django(self, tool: ProjectTool) -> None:
         file = tool.folder / "manage.py"
         url = locate(self._root, file, read_urls(self._root, file)[""])
-        for each in self.candidates:
-            if is_dotenv(each.file.name) and _is_same_login(each.url, url):
-                self._add(replace(each, rank=Rank.CONVENTIONAL))
-                return
         # Cron has neither an activated virtual environment nor this shell's variables.
         is_repeatable = "/" in tool.command[0] and not os.environ.get("DJANGO_SETTINGS_MODULE")
         is_followed = is_repeatable and not is_sqlite_url(url) and not find_settings(os.environ)
@@ -217,10 +239,10 @@ def _require_usable(path: Path) -> None:
             raise Refused(message, reason="Usage")
 
 
-def _is_same_login(first: str, second: str) -> bool:
-    if is_sqlite_url(first) or is_sqlite_url(second):
-        return first == second
-    return parse_url(first) == parse_url(second)
+def _is_same_login(first: Candidate, second: Candidate) -> bool:
+    if first.identity != second.identity:
+        return False
+    return is_sqlite_url(first.url) or parse_url(first.url) == parse_url(second.url)
 
 
 def _is_sqlite_database(path: Path) -> bool:

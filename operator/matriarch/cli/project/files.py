@@ -62,6 +62,18 @@ def ignore(root: Path, private: Sequence[Path]) -> None:
             note(f"added {counted(len(missing), 'pattern')} to {path.name}")
 
 
+def tracked_by_git(paths: Sequence[Path]) -> set[Path]:
+    """Return those of these relative paths that Git tracks. Without Git or a repository, there are none."""
+    if not paths:
+        return set()
+    command = ["git", "--literal-pathspecs", "ls-files", "-z", "--", *map(str, paths)]
+    try:
+        output = subprocess.run(command, capture_output=True, timeout=10, check=True).stdout
+    except (OSError, subprocess.SubprocessError):
+        return set()
+    return {Path(os.fsdecode(name)) for name in output.split(b"\0") if name}
+
+
 def warn_unless_ignored(path: Path) -> None:
     """Warn if a file with real data could be committed. Git exits with 128 outside a repository."""
     command = ["git", "check-ignore", "--quiet", "--", path.name]

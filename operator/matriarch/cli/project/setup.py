@@ -126,7 +126,8 @@ def _plan_database(project: Project, given: Candidate | None, new: _Additions) -
     note(printable(f"Database:   {DatabaseChoice(found.url).address}, from {found.origin}"))
     if saved is None:
         _plan_database_setting(project, found, new, is_given=given is not None)
-    if os.environ.get("DATABASE_URL") and os.environ["DATABASE_URL"].strip() != found.url:
+    exported = os.environ.get("DATABASE_URL", "").strip()
+    if exported and given is not None and exported != found.url:
         warn("The exported DATABASE_URL overrides the saved database. Unset it before the next command.")
     return found
 

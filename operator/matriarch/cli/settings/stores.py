@@ -173,6 +173,9 @@ def unused_settings(project: Project, overridden: Sequence[str] = ()) -> list[st
             found.append(f"{name} is not used, because {needed[0]} is not set.")
     if key := project.lookup(*KEY_NAMES):
         found += [f"{name} is not used, because {key.name} is set." for name in {*KEY_NAMES} & {*given} - {key.name}]
+    in_local_file = Project(project.root, env_files=(".env.local",)).names("BACKUP_")
+    if unread := sorted(_KNOWN.intersection(in_local_file).difference(given)):
+        found.append(f"These settings in .env.local are not used: {', '.join(unread)}. Move them to .env.")
     if replication := project.names("REPLICATION_"):
         found.append(f"Only `matriarch import-settings` uses {', '.join(replication)}.")
     return found

@@ -13,6 +13,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from matriarch.cli.settings.sources.documents import as_mapping, parse_yaml
+from matriarch.cli.settings.variables import bad_value
 from matriarch.common.database_variables import Piece, engine_named, postgresql_url, standard_url
 
 _UNKNOWN = "\0"  # stands for an expression that is not understood
@@ -74,6 +75,8 @@ def rails_urls(text: str, path: Path, variables: Mapping[str, str]) -> dict[str,
         return re.sub(r"erb-(\d+)-result", lambda place: results[int(place[1])], str(value or ""))
 
     text = re.sub(r"<%=(.*?)-?%>", hold_place, re.sub(r"(?s)<%#.*?%>", "", text))
+    if re.search(r"(?m)^[^#\n]*<%", text):
+        raise bad_value(f"{path.name} has Ruby statements, which Matriarch does not run.")
     urls = {}
     for environment, content in parse_yaml(text, path).items():
         section = as_mapping(content)
