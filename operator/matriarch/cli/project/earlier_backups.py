@@ -1,4 +1,4 @@
-"""Find the backups that a project's stores already have when `matriarch init` runs, as on a new machine."""
+"""Keep the backup of an empty database from hiding a project's earlier backups, as on a new machine."""
 
 from __future__ import annotations
 
@@ -8,19 +8,23 @@ from pathlib import Path
 
 from matriarch.cli.settings import stores
 from matriarch.cli.standalone.context import STORE_OUTAGE
-from matriarch.cli.terminal import ago, printable
+from matriarch.cli.terminal import ago, printable, warn
 from matriarch.common.errors import MatriarchError
 from matriarch.common.plural import counted
-from matriarch.repository import catalog
+from matriarch.repository import catalog, generations
 from matriarch.repository.manifest import Manifest
 from matriarch.repository.spec import StoreSpec
+from matriarch.repository.stores.base import Store
 from matriarch.repository.stores.factory import open_store
+
+_RECENT = 10  # manifests that are read in each folder
 
 
 @dataclass(frozen=True, slots=True)
 class EarlierBackups:
     store: str
-    manifests: Sequence[Manifest]  # at least one
+    count: int
+    manifests: Sequence[Manifest]  # the recent ones
 
     @property
     def is_encrypted(self) -> bool:
@@ -28,20 +32,45 @@ class EarlierBackups:
 
 
 def read_earlier_backups(specs: Sequence[StoreSpec], *, must_respond: bool) -> list[EarlierBackups]:
-    """Return the stores that have backups. Unless a store `must_respond`, the first backup reports its failure."""
+    """Return the stores that have backups. Unless a store `must_respond`, its failure is left to later steps."""
     found = []
     for spec in specs:
         if spec.local is not None and not Path(spec.local.path).exists():
             continue
         try:
-            manifests = catalog.read_catalog(open_store(spec, outage=STORE_OUTAGE)).manifests
+            found.append(_read_store(spec))
         except MatriarchError:
             if must_respond:
                 raise
-            continue
-        if manifests:
-            found.append(EarlierBackups(stores.address(spec), manifests))
-    return found
+    return [each for each in found if each.manifests]
+
+
+def _read_store(spec: StoreSpec) -> EarlierBackups:
+    root = open_store(spec, outage=STORE_OUTAGE)
+    later = [open_store(spec.below(name), outage=STORE_OUTAGE) for name in generations.later_folders(root)]
+    count = 0
+    manifests: list[Manifest] = []
+    for store in (root, *later):
+        keys = sorted(entry.key for entry in store.list("manifests"))  # They begin with the sequence number.
+        count += len(keys)
+        manifests += _read_manifests(store, keys[-_RECENT:])
+    return EarlierBackups(stores.address(spec), count, manifests)
+
+
+def _read_manifests(store: Store, keys: Sequence[str]) -> Sequence[Manifest]:
+    return catalog.read_catalog(store, lambda backup_id: any(backup_id in key for key in keys)).manifests
+
+
+def warn_if_newest_has_shrunk(specs: Sequence[StoreSpec]) -> None:
+    """A newly migrated database has a few rows too, so compare sizes. The rows may have been deleted on purpose."""
+    earlier = read_earlier_backups(specs, must_respond=False)
+    bodies = [manifest.body for found in earlier for manifest in found.manifests if manifest.body.kind == "logical"]
+    bodies.sort(key=lambda body: body.finished, reverse=True)
+    if larger := next((body for body in bodies if body.rows > 2 * bodies[0].rows), None):
+        warn(
+            f"The newest backup has only {counted(bodies[0].rows, 'row')}, and one from {ago(larger.finished)} has "
+            f"{counted(larger.rows, 'row')}. To restore that one, add --backup {larger.name}."
+        )
 
 
 def describe_next_steps(earlier: Sequence[EarlierBackups], *, has_database: bool) -> str:
@@ -49,7 +78,7 @@ def describe_next_steps(earlier: Sequence[EarlierBackups], *, has_database: bool
     for found in earlier:
         newest = max((manifest.body for manifest in found.manifests), key=lambda body: body.finished)
         lines.append(
-            f"{found.store} already has {counted(len(found.manifests), 'backup')}. "
+            f"{found.store} already has {counted(found.count, 'backup')}. "
             f"The newest was taken {ago(newest.finished)}, and has {counted(newest.rows, 'row')}."
         )
     lines.append("No new backup was taken." if has_database else "The database does not exist yet.")

@@ -80,6 +80,15 @@ def test_init_puts_no_backup_in_front_of_earlier_ones(database, schema):
     assert query(database, "SELECT count(*) FROM note") == [1]
 
 
+def test_restore_names_the_backup_behind_an_empty_one(database):
+    run("init")
+    (full,) = result("backups")["backups"]
+    assert "--backup" not in run("restore", "--dry-run").stderr
+    execute(database, "DELETE FROM note")
+    run("backup")
+    assert full["id"] in run("restore", "--dry-run").stderr
+
+
 def test_sqlite_backups_do_not_count_after_a_move_to_postgresql(tmp_path):
     run("init")
     Path(".env").write_text(f"DATABASE_URL=postgresql://app@/app?host={tmp_path}")

@@ -14,6 +14,7 @@ from pathlib import Path
 
 from matriarch.cli.settings.sources.documents import as_mapping, parse_yaml
 from matriarch.cli.settings.variables import bad_value
+from matriarch.common.database_url import unwrap_url
 from matriarch.common.database_variables import Piece, engine_named, postgresql_url, standard_url
 
 _UNKNOWN = "\0"  # stands for an expression that is not understood
@@ -58,7 +59,7 @@ def alembic_url(text: str, folder: Path) -> str | None:
     parser = configparser.ConfigParser({"here": str(folder).replace("%", "%%")})
     try:
         parser.read_string(text)
-        return standard_url(parser.get("alembic", "sqlalchemy.url"))
+        return standard_url(unwrap_url(parser.get("alembic", "sqlalchemy.url")))
     except configparser.Error:
         return None
 
