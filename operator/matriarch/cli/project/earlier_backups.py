@@ -11,13 +11,11 @@ from matriarch.cli.standalone.context import STORE_OUTAGE
 from matriarch.cli.terminal import ago, printable, warn
 from matriarch.common.errors import MatriarchError
 from matriarch.common.plural import counted
-from matriarch.repository import catalog, generations
+from matriarch.repository import generations
 from matriarch.repository.manifest import Manifest
+from matriarch.repository.manifest_index import ManifestIndex
 from matriarch.repository.spec import StoreSpec
-from matriarch.repository.stores.base import Store
 from matriarch.repository.stores.factory import open_store
-
-_RECENT = 10  # manifests that are read in each folder
 
 
 @dataclass(frozen=True, slots=True)
@@ -51,14 +49,10 @@ def _read_store(spec: StoreSpec) -> EarlierBackups:
     count = 0
     manifests: list[Manifest] = []
     for store in (root, *later):
-        keys = sorted(entry.key for entry in store.list("manifests"))  # They begin with the sequence number.
-        count += len(keys)
-        manifests += _read_manifests(store, keys[-_RECENT:])
+        index = ManifestIndex(store)
+        count += len(index.keys)
+        manifests += index.recent()
     return EarlierBackups(stores.address(spec), count, manifests)
-
-
-def _read_manifests(store: Store, keys: Sequence[str]) -> Sequence[Manifest]:
-    return catalog.read_catalog(store, lambda backup_id: any(backup_id in key for key in keys)).manifests
 
 
 def warn_if_newest_has_shrunk(specs: Sequence[StoreSpec]) -> None:

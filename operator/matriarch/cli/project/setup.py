@@ -33,6 +33,7 @@ from matriarch.common.errors import MatriarchError, Refused
 from matriarch.common.reasons import Reason
 from matriarch.migrations.project_tool import detect_tool, detect_tools, tool_in
 from matriarch.repository import catalog
+from matriarch.repository.manifest_index import ManifestIndex
 from matriarch.repository.spec import StoreSpec
 from matriarch.sql.server import NoDatabase, Server, choose_server
 
@@ -264,7 +265,10 @@ def _write(project: Project, new: _Additions) -> None:
 def _verify(access: StoreAccess) -> None:
     def work() -> None:
         store = access.open()
-        known = catalog.read_catalog(store)
+        index = ManifestIndex(store)
+        known = catalog.Catalog.of(index, index.keys[:1])
+        if known.broken:
+            raise known.broken[0].error
         newest = known.manifests[0]
         tracker = access.tracker
         stop = access.stop
