@@ -6,6 +6,7 @@ import asyncio
 import os
 import shutil
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
@@ -13,10 +14,12 @@ from matriarch.cli.serve.operations import Operation
 from matriarch.cli.serve.options import ServeOptions
 from matriarch.cli.serve.server import local_backend
 from matriarch.cli.serve.settings import read_settings
+from matriarch.jobs.runner import Job
 from matriarch.repository import ownership
-from matriarch.repository.spec import ClusterIdentity
+from matriarch.repository.spec import ClusterIdentity, LocalStore, StoreSpec
+from matriarch.repository.stores.factory import open_store
+from matriarch.repository.stores.local import LocalDirectory
 from matriarch.web.backend import Selection
-from tests.postgres.backup.bed import local
 from tests.project_recovery.support import assert_healthy, assert_refused, configure, count_items, follow, with_shop
 from tests.sqlite.support import NOTES, execute, query
 from tests.unit.cli.project.support import KEY, result, run
@@ -85,10 +88,15 @@ def test_staging_does_not_take_over_the_store_of_production(new_server):
     assert "another database has backed up" in run("restore", "--dry-run").output
 
 
-def test_the_folder_of_an_operator_is_never_continued(new_server):
-    configure(with_shop(new_server()).url("shop"), f"BACKUP_STORE=operator\nBACKUP_ENCRYPTION_KEY={KEY}")
+@pytest.mark.parametrize("folder", ["", "shop/orders-7"])
+def test_the_store_of_an_operator_is_never_continued(folder):
+    execute(Path("app.db"), NOTES)
+    Path("operator/shop").mkdir(parents=True)
+    configure("file:./app.db", f"BACKUP_STORE=operator\nBACKUP_ENCRYPTION_KEY={KEY}")
     cluster = ClusterIdentity(namespace="shop", name="orders", uid="1")
-    ownership.claim(local(Path("operator").absolute()), cluster, "7", "2026-03-01T00:00:00.000Z")
+    ownership.claim(
+        LocalDirectory(LocalStore(path="operator", prefix=folder)), cluster, "7", "2026-03-01T00:00:00.000Z"
+    )
     before = files_in("operator")
     assert_refused("PrefixOwnedByAnother")
     assert "--same-database" not in run("backup", "--same-database", code=1).output
@@ -177,3 +185,13 @@ def test_health_follows_the_other_preconditions_of_a_backup(new_server):
     assert_healthy()
     server.sql("CREATE DATABASE closed ALLOW_CONNECTIONS false")
     assert_refused("DatabaseClosed")
+
+
+def test_a_restore_in_kubernetes_finds_the_generation_of_its_backup(new_server):
+    configure(with_shop(new_server()).url("shop"))
+    run("init")
+    configure(with_shop(new_server()).url("shop"))
+    run("backup", "--same-database")
+    spec = StoreSpec(local=LocalStore(path=".matriarch/backups"))
+    job = SimpleNamespace(store=open_store(spec), spec=SimpleNamespace(required_store=spec), stop=None)
+    assert [Job.find_cluster(job, name)[1] for name in ("latest", backup_names()[1])] == ["generation-2", None]

@@ -30,6 +30,7 @@ from matriarch.jobs import spec as job_spec
 from matriarch.jobs.kinds import kind_of
 from matriarch.jobs.result import Result
 from matriarch.jobs.spec import JobSpec
+from matriarch.repository import generations
 from matriarch.repository.crypto.keys import Kek
 from matriarch.repository.names import timestamp
 from matriarch.repository.ownership import only_cluster
@@ -110,13 +111,17 @@ class Job:
         """Return the Result of a successful run. `details` are its further fields."""
         return Result(ok=True, task=self.spec.task, reason=Reason.COMPLETED, message=message, **details)
 
-    def find_cluster(self) -> tuple[Store, str | None]:
+    def find_cluster(self, backup: str = "latest") -> tuple[Store, str | None]:
         """Return the cluster's part of the store, and its folder if the Restore named only the store's root.
 
         The restore then reads below that folder, even if other clusters appear in the store in the meantime.
         """
         self.store.check()
         folder = only_cluster(self.store)
+        if not folder and generations.later_folders(self.store):  # the store of a project
+            folder = (
+                generations.locate(self.spec.required_store, lambda spec: open_store(spec, self.stop), backup) or ""
+            )
         return (open_store(self.spec.required_store.below(folder), self.stop), folder) if folder else (self.store, None)
 
     async def _report(self) -> None:

@@ -7,7 +7,7 @@ import time
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 from pathlib import Path
-from unittest.mock import Mock
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 from typer.testing import CliRunner
@@ -108,6 +108,14 @@ def fill(store, root: Path, case):
     return made
 
 
+@pytest.fixture(autouse=True)
+def next_backup_would_succeed(monkeypatch, tmp_path):
+    """These stores have no real server. `tests/project_recovery` covers the preconditions of the next backup."""
+    execute(tmp_path / "orders.db", "CREATE TABLE t (id)")
+    monkeypatch.setattr("matriarch.cli.serve.backups.check_next_backup", AsyncMock())
+    monkeypatch.setattr("matriarch.cli.standalone.doctor.check_next_backup", AsyncMock())
+
+
 async def serve(root):
     settings = Settings("", (StoreSpec(local=LocalStore(path=str(root))),), BackupPolicy(cron=None, keys=(KEY,)))
     database = SqliteDatabase(root.with_name("orders.db"))
@@ -151,7 +159,6 @@ def test_all_reports_agree(store, tmp_path, monkeypatch, case):
     made = fill(store, root, case)
     listing_code, listing = run("backups", "--store", str(root))
     _, verified = run("verify", "--store", str(root), "--recovery")
-    execute(tmp_path / "orders.db", "CREATE TABLE t (id)")
     _, maintained = run("maintain", "--url", f"file:{tmp_path}/orders.db", "--store", str(root), "--task", "health")
     served_health, served, served_overview = asyncio.run(serve(root))
     cluster, resources = asyncio.run(operate(store, made))

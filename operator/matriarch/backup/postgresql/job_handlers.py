@@ -153,7 +153,7 @@ async def run_restore(job: Job, task: RestoreTask) -> Result:
 
 def verify_backup(job: Job, task: VerifyTask) -> Result:
     """Read a whole backup and check it against its manifest."""
-    store, folder = job.find_cluster()
+    store, folder = job.find_cluster(task.backup)
     opened = find_trusted(store, task.backup, job.keys, task.allow_unencrypted, task.method)
     check_before_restore(store, opened.manifest, is_latest=task.backup == "latest")
     what = opened.body.name

@@ -180,6 +180,9 @@ async def _store_facts(subject: Subject, spec: StoreSpec, project: Project) -> B
     if subject.url is None or facts.store is None:
         return facts
     try:
+        owner = await asyncio.to_thread(ownership.read_owner, open_folder(folder))
+        if subject.store and owner and owner.cluster:  # The operator takes the next backup, not this machine.
+            return facts
         # With --store, the key may be in an option of the backup that `doctor` does not have.
         encrypts = subject.uses_configured_stores and is_on(project, "BACKUP_ENCRYPTION")
         task = BackupTask(databases=subject.databases, encryption=encrypts)

@@ -8,7 +8,9 @@ from __future__ import annotations
 
 import contextlib
 import os
+import re
 from dataclasses import dataclass
+from itertools import islice
 from pathlib import Path
 
 from matriarch.backup.sqlite import identity as sqlite_identity
@@ -23,6 +25,8 @@ from matriarch.repository.names import timestamp
 from matriarch.repository.spec import StoreSpec
 from matriarch.repository.stores.base import Store
 
+_IN_CLUSTER_FOLDER = re.compile(r"(.+?-[0-9]+)/(?:owner\.json|keys/|logical/|manifests/)")
+_SEARCHED_OBJECTS = 1000  # one request, however large the bucket is
 _RESTORED_FILE = PRIVATE_FOLDER / "restored-file"
 """Holds the path of a SQLite file that was restored from the backup of another path."""
 
@@ -86,9 +90,11 @@ async def folder_for_backup(spec: StoreSpec, open_folder: OpenStore, url: str, *
     writer = await identify(url)
 
     def find_or_start() -> StoreSpec:
+        owner = ownership.read_owner(root)
+        if owner is None and (cluster := _cluster_below(spec, open_folder)) is not None:
+            raise _owned_by_another(root, cluster)
         if (folder := find_own_folder(spec, open_folder, writer)) is not None:
             return folder
-        owner = ownership.read_owner(root)
         if not may_start or (owner is not None and owner.cluster is not None):
             raise _owned_by_another(root, owner)
         folder = generations.add_generation(spec, root)
@@ -97,6 +103,19 @@ async def folder_for_backup(spec: StoreSpec, open_folder: OpenStore, url: str, *
         return folder
 
     return await in_thread(find_or_start)
+
+
+def _cluster_below(spec: StoreSpec, open_folder: OpenStore) -> ownership.FolderOwner | None:
+    """Return a cluster that the operator backs up below this prefix.
+
+    A Restore that names only the prefix finds that cluster. If the prefix had an owner, it would restore that.
+    """
+    with contextlib.suppress(Refused, Corrupt):  # The prefix may hold other programs' files.
+        entries = islice(open_folder(spec).list(""), _SEARCHED_OBJECTS)
+        for folder in {match[1] for entry in entries if (match := _IN_CLUSTER_FOLDER.match(entry.key))}:
+            if (owner := ownership.read_owner(open_folder(spec.below(folder)))) and owner.cluster:
+                return owner
+    return None
 
 
 def _owned_by_another(store: Store, owner: ownership.FolderOwner | None) -> Refused:
