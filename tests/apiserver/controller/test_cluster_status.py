@@ -121,7 +121,7 @@ class TestStatus:
         )
         await cluster_world.create(storage={"size": "1Gi", "storageClassName": "grows"})
         await cluster_world.reconcile(2)
-        await cluster_world.bind("orders-1")
+        await cluster_world.bind_all()
         larger = {"spec": {"resources": {"requests": {"storage": "2Gi"}}}}
         await cluster_world.kube.patch("PersistentVolumeClaim", cluster_world.namespace, "orders-1", larger)
         await cluster_world.kube.delete("Pod", cluster_world.namespace, "orders-3")

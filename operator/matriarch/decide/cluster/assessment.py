@@ -12,6 +12,7 @@ from matriarch.decide.cluster.facts import ClusterSnapshot, Instance, SavedState
 from matriarch.decide.ha.lease import LeaseState
 from matriarch.decide.instance.disk_space import how_to_add_space
 from matriarch.decide.objects import rfc3339
+from matriarch.decide.operations.states import OperationState
 from matriarch.decide.verdict import Readiness, Verdict
 
 LOST_AFTER = timedelta(minutes=3)
@@ -64,15 +65,15 @@ def assess(facts: ClusterSnapshot, memory: SavedState, under_way: Verdict | None
             f"{', '.join(silent)} may have data that an in-place Restore replaced, and does not answer. If "
             f"its node is permanently lost, run `kubectl delete {objects}`."
         )
-        return Verdict.working("Scaling", message)
+        return Verdict.working(OperationState.SCALING, message)
     if keeping:
         message = (
             f"{', '.join(keeping)} is kept because its volume has data that an in-place Restore replaced. Set "
             f"the annotation {terminating_pvcs.FORGET_REPLACED} when that data is no longer needed."
         )
-        return Verdict.working("Scaling", message)
+        return Verdict.working(OperationState.SCALING, message)
     if left:
-        return Verdict.working("Scaling", f"Removing {', '.join(left)}.{_held(facts, lease, left)}")
+        return Verdict.working(OperationState.SCALING, f"Removing {', '.join(left)}.{_held(facts, lease, left)}")
     behind = [i for i in facts.instances if i.name in desired.instances and not is_instance_ready(i)]
     if behind:
         details = "; ".join(f"{i.name}: {describe(i)}" for i in behind)

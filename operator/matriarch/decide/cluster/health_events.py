@@ -89,7 +89,8 @@ def _has_degraded(old: StoredCondition, new: StoredCondition) -> bool:
     if not _is_bad(new):
         return False
     if new["type"] in _BAD_WHILE_STARTING:
-        return bool(old) and not _is_bad(old)
+        is_starting = not old or old["reason"] == "Creating"
+        return not is_starting and not _is_bad(old)
     return not _is_bad(old) or old["reason"] != new["reason"]
 
 
