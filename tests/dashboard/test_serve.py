@@ -210,7 +210,7 @@ async def test_one_database_shows_how_to_restore_and_nothing_of_a_cluster(browse
             await tab.audit("single-backups")
 
             (tmp_path / "store/owner.json").write_text('{"system_identifier": "7"}')
-            await expect(main).to_contain_text("The next backup would fail")
+            await expect(main).to_contain_text("The next backup would fail", timeout=90_000)
             await tab.audit("single-refused")
 
     file.unlink()

@@ -122,13 +122,11 @@ class LocalBackend:
 
     async def recovery(self, selection: Selection) -> models.Recovery:
         self._check(selection)
-        stores = {store for store, _ in await self.repository.stored()}
-        contents = {store: await store.contents.get() for store in stores}
+        stored = await self.repository.stored()
+        contents = {store: await store.contents.get() for store in {store for store, _ in stored}}
         good = [manifest for each in contents.values() for manifest in each.good]
         good += [backup.manifest for each in contents.values() for backup in each.others if backup.is_good]
-        in_buckets = [
-            each for store, each in contents.items() if store.spec.local is None and (each.good or each.others)
-        ]
+        in_bucket = any(backup.is_good and store.spec.local is None for store, backup in stored)
         policy = self._settings.backups
         times = sorted(map(responses.finished, good))
         schedules: list[models.Schedule] = []
@@ -145,7 +143,7 @@ class LocalBackend:
             "newestBackupAt": times[-1] if times else None,
             "schedules": schedules,
             "drills": [],
-            "onlyLocal": bool(good) and not in_buckets,
+            "onlyLocal": bool(good) and not in_bucket,
             "restoreCommand": self._settings.restore_command,
             "restores": [responses.restore(self.name, each) for each in self._operations.of_kind("Restore")],
         }

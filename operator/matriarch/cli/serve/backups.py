@@ -37,7 +37,7 @@ from matriarch.repository.stores.factory import open_store
 SCHEDULE = "serve"
 """The schedule's name in manifests. Retention deletes only backups that carry it."""
 SILENT_STORE = 20.0  # seconds; one store that hangs must not make a restore from another time out
-PRECONDITIONS_MAX_AGE = 5.0  # seconds
+PRECONDITIONS_MAX_AGE = 30.0  # seconds; each run queries the catalogs, and tries a write to the store
 
 
 class Backups:

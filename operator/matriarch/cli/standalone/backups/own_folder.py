@@ -124,9 +124,9 @@ def _owned_by_another(store: Store, owner: ownership.FolderOwner | None) -> Refu
         message = f"{store.address} holds the backups of {owner}, which the operator manages; {own_store}."
     else:
         message = (
-            f"{store.address} holds the backups of another database. If this one replaces it, run "
-            "`matriarch backup --same-database` once: backups then continue in a new folder there, and the older ones "
-            f"stay. If the other one is still in use, {own_store}."
+            f"{store.address} holds the backups of another database. If this one replaces it, and the data has been "
+            "restored or moved here, run `matriarch backup --same-database` once: backups then continue in a new "
+            f"folder, and the older ones stay. If the other one is still in use, {own_store}."
         )
     return Refused(message, reason=Reason.PREFIX_OWNED_BY_ANOTHER)
 

@@ -3,6 +3,9 @@
 import { notice } from "./basics.js";
 
 export function onlyLocalNotice(recovery) {
-  const advice = "They would be lost with it, unless their directory is a network mount. Add a bucket with `BACKUP_STORE`.";
+  const advice = [
+    "No reachable bucket has one, so they would be lost with it, unless their directory is a network mount. ",
+    "Configure a bucket, as with `BACKUP_S3_BUCKET`, and take a backup.",
+  ];
   return recovery?.onlyLocal && notice("warning", "The backups are only on this machine.", advice);
 }
