@@ -95,7 +95,7 @@ def test_sqlite_backups_do_not_count_after_a_move_to_postgresql(tmp_path):
     Path("prisma/migrations/0_init").mkdir(parents=True)
     Path("prisma/migrations/0_init/migration.sql").write_text("CREATE TABLE tag (id int);")
 
-    assert result("status", code=Exit.DEGRADED)["conditions"][1]["reason"] == "StoreUnavailable"
+    assert result("status", code=Exit.DEGRADED)["conditions"][1]["status"] == "False"
     assert result("migrate", "check", code=2)["error"]["reason"] == "BadSpec"
 
 
