@@ -28,12 +28,11 @@ BUCKET = "aged"
 
 SWITCH = "SELECT pg_switch_wal()"
 KILL = rf"\! kill -9 $(head -1 {VOLUME}/pgdata/postmaster.pid)"
-PAUSE = "SELECT pg_sleep(0.2)"  # lets the replicas receive the whole segment
 LAST_STATEMENTS = (
-    (SWITCH, PAUSE),  # The timeline ends exactly at a boundary.
-    (SWITCH,),  # The replicas may lack a part of the padding.
+    (SWITCH,),  # The timeline ends exactly at a boundary, unless the canary commits just then.
+    (SWITCH,),
     (SWITCH, "SELECT pg_logical_emit_message(true, 'after', '')"),  # It ends just after the boundary.
-    (SWITCH, PAUSE),
+    (SWITCH,),
     (SWITCH, "SELECT pg_logical_emit_message(false, 'torn', repeat('x', 20 << 20))"),  # A record spans the next one.
 )
 
@@ -126,6 +125,10 @@ def test_crashes_at_segment_boundaries_leave_every_instance_archiving(shop):
     for _ in range(3):  # PostgreSQL marks a leftover file as ready only when a checkpoint could remove it.
         recycle_wal(shop)
 
+    history = Inside(shop, shop.primary).run("sh", "-c", f"cat $(ls {VOLUME}/pgdata/pg_wal/*.history | tail -1)")
+    at_boundary = history.count("000000\t")
+    print(f"{at_boundary} timelines ended exactly at a boundary")
+    assert at_boundary
     assert_every_instance_archives(shop)
     assert max(ages) <= MAX_AGE
     assert "recoveryGap" not in shop.status()
