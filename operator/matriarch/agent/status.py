@@ -10,11 +10,11 @@ from matriarch.agent.clock import SECOND, boottime
 from matriarch.agent.instance import Instance
 from matriarch.agent.postgres.facts import ServerStatus, WalSender
 from matriarch.agent.replica_cluster.wal_retention import site_positions
+from matriarch.agent.standby import unused_slots
 from matriarch.common.architecture import node_architecture
 from matriarch.common.errors import MatriarchError
 from matriarch.decide.ha.lease_codec import encode
 from matriarch.decide.ha.member import Member
-from matriarch.decide.instance import unused_slots
 from matriarch.postgres.conninfo import STREAM_ROLE
 from matriarch.postgres.lsn import format_lsn
 

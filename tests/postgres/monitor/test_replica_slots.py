@@ -2,7 +2,7 @@
 
 import asyncio
 
-from matriarch.decide.instance import unused_slots
+from matriarch.agent.standby import unused_slots
 from tests.postgres.pgbox import eventually
 
 METRIC = "matriarch_replica_slot_inactive_seconds"
