@@ -14,12 +14,10 @@ from collections.abc import AsyncIterator, Iterator
 from contextlib import asynccontextmanager, contextmanager
 from datetime import UTC, datetime
 
-from matriarch.common.errors import Corrupt, MatriarchError, Refused
+from matriarch.common.errors import Corrupt, MatriarchError
 from matriarch.common.reasons import Reason
-from matriarch.decide.backup.chain import chain_of
 from matriarch.decide.backup.failed_checks import Depth, FailedCheck, shows_bad_backup
 from matriarch.repository import catalog, names
-from matriarch.repository.catalog import Catalog
 from matriarch.repository.crypto.format import canonical
 from matriarch.repository.manifest import Manifest
 from matriarch.repository.stores.base import Store
@@ -41,46 +39,6 @@ def read_failure(store: Store, manifest: Manifest) -> FailedCheck | None:
         return FailedCheck(Depth(record["depth"]), Reason(record["reason"]), f"{time:%Y-%m-%dT%H:%M:%SZ}")
     except (Corrupt, ValueError, KeyError, TypeError, OverflowError, RecursionError):
         return _UNREADABLE
-
-
-def read_failures(store: Store, known: Catalog) -> dict[str, FailedCheck]:
-    """Return the deepest failed check by backup ID. An incremental backup inherits those of its chain."""
-    keys = {entry.key for entry in store.list(catalog.CHECKS)}
-    own = {m.body.id: read_failure(store, m) for m in known.manifests if catalog.check_key(m) in keys}
-    parents = known.parents
-    found: dict[str, FailedCheck] = {}
-    for backup in parents if any(own.values()) else ():
-        chain = chain_of(backup, parents)
-        for failure in filter(None, map(own.get, (backup,) if isinstance(chain, str) else chain)):
-            if backup not in found or not found[backup].depth.includes(failure.depth):
-                found[backup] = failure
-    return found
-
-
-def check_before_restore(store: Store, manifest: Manifest, *, is_latest: bool) -> None:
-    """Warn before a failed backup is restored. Raise Refused if it was chosen only as the newest and its data is bad.
-
-    Damaged objects may have been repaired since, and a restore verifies them anyway. No earlier backup is chosen
-    instead, because it lacks the later writes.
-    """
-    if not any(store.list(catalog.CHECKS)):
-        return
-    known = catalog.read_catalog(store)
-    failures = read_failures(store, known)
-    body = manifest.body
-    if (failure := failures.get(body.id)) is None or (failure.depth is Depth.READ and not is_latest):
-        return
-    problem = f"{body.name} {failure}."
-    if not is_latest:
-        _warn(problem)
-        return
-    others = (m.body for m in known.manifests if m.body.kind == body.kind and m.body.sequence < body.sequence)
-    if (earlier := next((b for b in others if b.id not in failures and not b.suspect), None)) is not None:
-        problem += f" The newest backup without a known fault is {earlier.name}, which lacks the later writes."
-    if failure.depth is not Depth.READ:
-        message = f"{problem} Name the backup to restore, with --backup or source.store.backupId."
-        raise Refused(message, reason=failure.reason)
-    _warn(f"{problem} Trying the failed backup again.")
 
 
 @contextmanager

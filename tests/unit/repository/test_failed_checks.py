@@ -59,9 +59,9 @@ def test_only_a_check_of_the_same_depth_clears_a_failure(store):
 def test_a_damaged_record_counts_as_a_failure_until_the_backup_is_read(store, record):
     backup = add(store, 0)
     store.put(catalog.check_key(backup), record)
-    assert backup.body.id in failed_checks.read_failures(store, catalog.read_catalog(store))
+    assert failed_checks.read_failure(store, backup) is not None
     failed_checks.record_success(store, backup, Depth.READ)
-    assert failed_checks.read_failures(store, catalog.read_catalog(store)) == {}
+    assert failed_checks.read_failure(store, backup) is None
 
 
 def test_a_deleted_backup_leaves_no_record(store):

@@ -6,30 +6,29 @@ a thousand pages. botocore still parses the rest of the response, and any respon
 
 from __future__ import annotations
 
+import re
 from datetime import datetime
 from typing import Any
-from xml.etree import ElementTree
 
 EVENT = "before-parse.s3.ListObjectsV2"
 
+# A value with an entity or with markup does not match. Servers send the fields in different orders.
+_FIELDS = [re.compile(rf"<{name}>([^<&]+)</{name}>") for name in ("Key", "Size", "LastModified")]
+_BETWEEN_OBJECTS = re.compile(r"</Contents>\s*<Contents>")
 
-def parse_contents(response_dict: dict[str, Any], customized_response_dict: dict[str, Any], **_: Any) -> None:
+
+def parse_contents(response_dict: dict[str, Any], customized_response_dict: dict[str, Any], **_others: Any) -> None:
     """Handle EVENT: move the objects from the response's body to the fields that botocore adds to its result."""
+    head, _, rest = response_dict["body"].partition(b"<Contents>")
+    objects, _, tail = rest.rpartition(b"</Contents>")
     try:
-        page = ElementTree.fromstring(response_dict["body"])  # noqa: S314 - the parser that botocore uses
-        namespace = page.tag.removesuffix("ListBucketResult")
-        tag, key, size, modified = (namespace + name for name in ("Contents", "Key", "Size", "LastModified"))
+        text = objects.decode()
         contents = [
-            {
-                "Key": element.findtext(key, ""),
-                "Size": int(element.findtext(size, "")),
-                "LastModified": datetime.fromisoformat(element.findtext(modified, "")),
-            }
-            for element in page.findall(tag)
+            {"Key": key, "Size": int(size), "LastModified": datetime.fromisoformat(modified)}
+            for key, size, modified in zip(*(field.findall(text) for field in _FIELDS), strict=True)
         ]
-    except (ElementTree.ParseError, ValueError):
+    except ValueError:
         return
-    if contents:
-        page[:] = [element for element in page if element.tag != tag]
-        response_dict["body"] = ElementTree.tostring(page)
+    if len(contents) - 1 == text.count("<Contents") == len(_BETWEEN_OBJECTS.findall(text)):
+        response_dict["body"] = head + tail
         customized_response_dict["Contents"] = contents

@@ -35,3 +35,11 @@ def test_restore_uses_the_store_with_the_good_backup(database, store, damage):
     output = run("restore").output
     assert query(database, "SELECT count(*) FROM note") == [2]
     assert (file.name.partition(".db")[0] in output) == (store == "two"), "a skipped newer backup is named"
+
+
+def test_delete_addresses_the_newest_backup_even_if_it_is_bad():
+    file = newest_data("two")
+    file.write_bytes(b"cut off")
+    run("delete-backup", "latest", "--yes")
+    assert not file.exists()
+    assert newest_data("one").exists()

@@ -46,7 +46,7 @@ def test_newest_conclusive_drill_decides_the_hold(newest_first: tuple[str, ...],
 
 def test_damage_holds_retention_and_a_full_volume_does_not() -> None:
     damage = list(Reason)[list(Reason).index(Reason.OBJECT_CORRUPT) :]
-    assert {r for r in damage if blocking_drill([last(str(r))]) is None} == {Reason.TIMED_OUT}
+    assert {r for r in damage if blocking_drill([last(str(r))]) is None} == {Reason.OUT_OF_MEMORY, Reason.TIMED_OUT}
     full = 'PostgreSQL does not come up: could not write to file "x": No space left on device'
     assert blocking_drill([last("RestoreFailed", full)]) is None
     assert blocking_drill([last("RestoreFailed")]) is not None

@@ -91,3 +91,10 @@ def test_the_resources_of_a_drill_take_precedence() -> None:
     spec = {"resources": LIMITED, "jobResources": {"limits": {"cpu": "1"}}}
     found = resources(drill(spec, limits={"cpu": "4"}, requests={"memory": "2Gi"}))
     assert found["limits"] == {"cpu": "4", "memory": "4Gi"}
+
+
+@pytest.mark.parametrize("spec", [{}, {"jobResources": {"limits": {"memory": "2Gi"}}}])
+def test_an_enlarged_drill_is_held_to_the_memory_of_a_restore(spec: dict[str, Any]) -> None:
+    pod = drill(spec, limits={"memory": "8Gi"}, restore_memory="256Mi")["spec"]["template"]["spec"]
+    limit = quantity(resources(job(template(spec)))["limits"]["memory"])
+    assert {"name": "MATRIARCH_RESTORE_MEMORY", "value": str(int(limit))} in pod["containers"][0]["env"]

@@ -23,6 +23,7 @@ from matriarch.common.errors import Corrupt, Refused
 from matriarch.common.plural import counted
 from matriarch.common.progress import ProgressTracker, size
 from matriarch.common.reasons import Reason
+from matriarch.common.workers import map_ahead
 from matriarch.decide.backup.failed_checks import Depth, FailedCheck
 from matriarch.repository import manifest_reader, ownership
 from matriarch.repository.catalog import Catalog
@@ -36,7 +37,7 @@ from matriarch.repository.inventory import (
 from matriarch.repository.manifest import Manifest, OpenedManifest
 from matriarch.repository.manifest_index import ManifestIndex
 from matriarch.repository.names import timestamp
-from matriarch.repository.stores.base import Store
+from matriarch.repository.stores.base import PARALLEL_REQUESTS, Store
 from matriarch.sql.server import Server, Session
 
 _LABELS = {DefectKind.INCOMPLETE: "incomplete", DefectKind.SUSPECT: "Suspect", DefectKind.NOT_AUTHENTIC: "damaged"}
@@ -64,7 +65,7 @@ def backups(options: StoreOptions) -> None:
 
 def _read_folder(store: Store, keys: tuple[Kek, ...]) -> _FolderListing:
     known, reach = read_everything(store, keys)
-    states = {backup.id: _state(store, backup, keys) for backup in reach.backups}
+    states = dict(map_ahead(lambda backup: (backup.id, _state(store, backup, keys)), reach.backups, PARALLEL_REQUESTS))
     return _FolderListing(store.address, known, states, reach)
 
 
