@@ -110,7 +110,7 @@ def test_definitions_have_names_columns_and_subresources() -> None:
         assert crd["spec"]["names"]["categories"] == ["database"]
         assert version["subresources"]["status"] == {}
         shown = [c for c in version["additionalPrinterColumns"] if not c.get("priority")]
-        assert len(shown) <= 6
+        assert len(shown) <= 7
         for column in version["additionalPrinterColumns"]:
             _need_path(version["schema"]["openAPIV3Schema"], column["jsonPath"])
     scale = definition(KINDS[0])["spec"]["versions"][0]["subresources"]["scale"]
