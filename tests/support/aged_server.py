@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import subprocess
+from pathlib import Path
 
 from matriarch.postgres.lsn import SEGMENT_SIZE, segment_name
 from matriarch.postgres.timeline import history_file
@@ -16,7 +17,7 @@ FIRST_SEGMENT = 1_100_000
 MARKS = [0, 1, 2]
 
 
-def back_up_old_server(folder):
+def back_up_old_server(folder: Path) -> Archiver:
     """Back up the empty table `marks`, then archive MARKS. Return the stopped archiver, with the store and the key."""
     server = Postgres(folder / "source").create()
     server.stop()

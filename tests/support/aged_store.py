@@ -21,9 +21,10 @@ from matriarch.common.errors import Corrupt
 from matriarch.postgres.lsn import SEGMENT_SIZE, format_lsn, parse_lsn, segment_name
 from matriarch.postgres.timeline import history_file
 from matriarch.repository import manifest_reader, names
-from matriarch.repository.manifest import write
+from matriarch.repository.crypto.keys import Kek
+from matriarch.repository.manifest import FullManifest, write
 from matriarch.repository.manifest_body import Lineage
-from matriarch.repository.stores.base import Entry, ObjectExists
+from matriarch.repository.stores.base import Entry, ObjectExists, Store
 
 PAGE = 1000
 SEGMENT_BYTES = 4_000_000
@@ -39,7 +40,7 @@ class AgedStore:
 
     address = "aged"
 
-    def __init__(self, real, key, *, backups, segments):
+    def __init__(self, real: Store, key: Kek, *, backups: int, segments: int) -> None:
         self.requests = Counter()
         self._lock = threading.Lock()
         self._objects = {entry.key: (real.get(entry.key), entry.modified) for entry in real.list("")}
@@ -55,7 +56,7 @@ class AgedStore:
         self._interval = timedelta(hours=backups) / segments
         self._end_time = names.parse_timestamp(body.started)
         self._write_histories(key)
-        self.manifests = []  # oldest first
+        self.manifests: list[FullManifest] = []  # oldest first
         self.delete(self._real.manifest.key)
         for number in range(backups - 1):
             self._append(self._generate_backup(number, self.segments[number * segments // backups]))
@@ -162,7 +163,7 @@ class AgedStore:
         self._count("size", key)
         return next((entry.size for entry in self.entries(key) if entry.key == key), None)
 
-    def put(self, key, data, *, if_absent=False, age=timedelta(0)):
+    def put(self, key: str, data: bytes, *, if_absent: bool = False, age: timedelta = timedelta(0)) -> None:
         self._count("put", key)
         with self._lock:
             if key not in self._objects:

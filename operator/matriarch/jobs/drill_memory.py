@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import os
 import re
+import sys
 from pathlib import Path
 
 from matriarch.common.errors import Refused
@@ -18,7 +19,8 @@ ENVIRONMENT = "MATRIARCH_RESTORE_MEMORY"  # bytes
 
 def require_restore_fits() -> None:
     """Raise Refused (OutOfMemory) if this process has at any time used more than the limit."""
-    if not (limit := int(os.environ.get(ENVIRONMENT) or 0)):
+    limit = int(os.environ.get(ENVIRONMENT) or 0)
+    if not limit or sys.platform != "linux":
         return
     kibibytes = dict(re.findall(r"(\w+):\s+(\d+) kB", Path("/proc/self/status").read_text()))
     # The kernel can evict the pages of mapped files. Sandboxed runtimes may not report either value.

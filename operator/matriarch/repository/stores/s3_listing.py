@@ -17,9 +17,10 @@ _FIELDS = [re.compile(rf"<{name}>([^<&]+)</{name}>") for name in ("Key", "Size",
 _BETWEEN_OBJECTS = re.compile(r"</Contents>\s*<Contents>")
 
 
-def parse_contents(response_dict: dict[str, Any], customized_response_dict: dict[str, Any], **_others: Any) -> None:
+def parse_contents(**event: Any) -> None:
     """Handle EVENT: move the objects from the response's body to the fields that botocore adds to its result."""
-    head, _, rest = response_dict["body"].partition(b"<Contents>")
+    response = event["response_dict"]
+    head, _, rest = response["body"].partition(b"<Contents>")
     objects, _, tail = rest.rpartition(b"</Contents>")
     try:
         text = objects.decode()
@@ -30,5 +31,5 @@ def parse_contents(response_dict: dict[str, Any], customized_response_dict: dict
     except ValueError:
         return
     if len(contents) - 1 == text.count("<Contents") == len(_BETWEEN_OBJECTS.findall(text)):
-        response_dict["body"] = head + tail
-        customized_response_dict["Contents"] = contents
+        response["body"] = head + tail
+        event["customized_response_dict"]["Contents"] = contents

@@ -11,7 +11,6 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 
 from matriarch.common.units import quantity
-from matriarch.jobs import drill_memory
 from matriarch.resources.blueprint import Object
 from matriarch.resources.containers import mount_volume
 from matriarch.resources.jobs.job import JobTemplate, job, job_resources, labels
@@ -73,7 +72,7 @@ def drill_job(template: JobTemplate, drill: DrillJobTemplate) -> Object:
         limit = job_resources(template, {"requests": {}, "limits": {"memory": drill.restore_memory}})["limits"][
             "memory"
         ]
-        container["env"].append({"name": drill_memory.ENVIRONMENT, "value": str(int(quantity(limit)))})
+        container["env"].append({"name": "MATRIARCH_RESTORE_MEMORY", "value": str(int(quantity(limit)))})
     for mount in container["volumeMounts"]:
         mount["readOnly"] = mount["name"] != "tmp"
     mount_volume(pod, {"name": "drill", **_volume(template, drill.volume)}, FOLDER)

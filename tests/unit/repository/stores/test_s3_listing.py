@@ -36,12 +36,14 @@ def response(text):
 def test_result_equals_that_of_botocore(shape, text, is_direct):
     page = response(f"{text}</ListBucketResult>")
     expected = RestXMLParser().parse(page, shape)
-    parse_contents(page, added := {})
+    added = {}
+    parse_contents(response_dict=page, customized_response_dict=added)
     assert RestXMLParser().parse(page, shape) | added == expected
     assert bool(added) == is_direct
 
 
 def test_a_cut_off_listing_remains_an_error(shape):
-    parse_contents(page := response(MORE + PLAIN), {})
+    page = response(MORE + PLAIN)
+    parse_contents(response_dict=page, customized_response_dict={})
     with pytest.raises(ResponseParserError):
         RestXMLParser().parse(page, shape)

@@ -9,6 +9,7 @@ import pytest
 from matriarch.api.cluster.spec import DatabaseCluster
 from matriarch.api.migration import MigrationSpec
 from matriarch.common.units import quantity
+from matriarch.jobs import drill_memory
 from matriarch.resources.jobs.drill_job import DrillJobTemplate, DrillVolume, drill_job
 from matriarch.resources.jobs.job import JobTemplate, job
 from matriarch.resources.jobs.migration_job import MigrationJobTemplate, migration_job
@@ -97,4 +98,4 @@ def test_the_resources_of_a_drill_take_precedence() -> None:
 def test_an_enlarged_drill_is_held_to_the_memory_of_a_restore(spec: dict[str, Any]) -> None:
     pod = drill(spec, limits={"memory": "8Gi"}, restore_memory="256Mi")["spec"]["template"]["spec"]
     limit = quantity(resources(job(template(spec)))["limits"]["memory"])
-    assert {"name": "MATRIARCH_RESTORE_MEMORY", "value": str(int(limit))} in pod["containers"][0]["env"]
+    assert {"name": drill_memory.ENVIRONMENT, "value": str(int(limit))} in pod["containers"][0]["env"]

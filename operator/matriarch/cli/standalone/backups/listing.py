@@ -116,8 +116,8 @@ def _list(access: StoreAccess, options: StoreOptions) -> None:
             show(_format_table(folder))
     elif elsewhere:
         note("There are no backups directly under this prefix. Choose one of these clusters:")
-        for folder, summary in elsewhere.items():
-            show(f"{(options.store or address(access.spec)).rstrip('/')}/{folder}")
+        for name, summary in elsewhere.items():
+            show(f"{(options.store or address(access.spec)).rstrip('/')}/{name}")
             note(f"  {_folder_text(summary)}")  # on stderr, because scripts read the addresses
         raise SystemExit(Exit.NOT_FOUND)
     else:
