@@ -1,9 +1,11 @@
 """Diagnosis in an incident: the cause of a failover, a slot that stayed behind, and the load of a busy server."""
 
 import json
+import os
 import shlex
 import signal
-import time
+import subprocess
+import sys
 
 import pytest
 
@@ -12,13 +14,21 @@ from dev.clients.product import Cluster
 from dev.host import DevError
 from dev.kubebox import cgroups
 from matriarch.decide.ha.failover_cause import describe_cause
-from tests.e2e.command_line.test_command_line import run
 from tests.e2e.inside import PSQL, Inside, condition_of, events
 from tests.postgres.monitor.monitored import Scrape
 
 pytestmark = [pytest.mark.timeout(600), pytest.mark.beside]
 
 BUSY = "DO $$ BEGIN LOOP PERFORM count(*) FROM (SELECT generate_series(1, 1000000)) x; END LOOP; END $$"
+
+
+def document(cluster, verb):
+    """Return the command's JSON. Its exit code is 1 if it finds a fault, such as a missing backup."""
+    command = [sys.executable, "-m", "matriarch.cli.main", verb, cluster.name, "-n", cluster.namespace, "-o", "json"]
+    environment = os.environ | {"KUBECONFIG": str(cluster.kubectl.kubeconfig)}
+    done = subprocess.run(command, env=environment, capture_output=True, text=True, timeout=100, check=False)
+    assert done.returncode in (0, 1), done.stdout + done.stderr
+    return json.loads(done.stdout)
 
 
 def scrape(cluster, instance):
@@ -55,7 +65,6 @@ def test_failover_causes(kubectl, namespace):
         old = cluster.primary
         kubectl.run("delete", "pod", old, "-n", namespace, *options)
         wait_for_cause(cluster, old, "deleted")
-    print(events(cluster, "FailedOver"))
 
 
 def test_slot_that_stays_on_the_old_primary(kubectl, namespace):
@@ -80,7 +89,7 @@ def test_slot_that_stays_on_the_old_primary(kubectl, namespace):
     cluster.hand_over("slots-2")
     wait("the warning", lambda: "plain" in warnings() or None, timeout=120, show=cluster.describe)
     assert "protected" not in warnings()
-    checks = json.loads(run(cluster, "doctor", "-o", "json", codes=(0, 1)))["checks"]
+    checks = document(cluster, "doctor")["checks"]
     (check,) = (each for each in checks if "pg_drop_replication_slot('plain')" in each["detail"])
     assert check["result"] == "warn"
     assert scrape(cluster, "slots-1").value("matriarch_replica_slot_inactive_seconds", slot_name="plain") > 0
@@ -99,14 +108,9 @@ def test_diagnosis_while_clients_use_up_the_cpu_limit(kubectl, namespace):
     inside.run("sh", "-c", f"for _ in $(seq 20); do {client} >/dev/null 2>&1 & done")
     wait("20 busy clients", lambda: len(inside.processes("] DO")) == 20 or None, timeout=120)
     for _ in range(3):
-        started = time.monotonic()
-        assert len(json.loads(run(cluster, "activity", "-o", "json"))["statements"]) >= 20
-        print("activity", time.monotonic() - started)
+        assert len(document(cluster, "activity")["statements"]) >= 20
         metrics = scrape(cluster, "busy-1")
-        print("scrape", len(metrics.samples), metrics.value("pg_exporter_last_scrape_duration_seconds"))
         assert metrics.value("pg_up") == 1
         assert metrics.value("pg_settings_max_connections") == 100
-    started = time.monotonic()
-    assert "findings" in json.loads(run(cluster, "insights", "-o", "json", codes=(0, 1)))
-    print("insights", time.monotonic() - started)
+    assert "findings" in document(cluster, "insights")
     assert cluster.epoch() == epoch
