@@ -11,7 +11,7 @@ import pytest
 
 from tests.postgres.archive.archivebed import wait
 from tests.sql.command import CommandError, matriarch
-from tests.sql.server import SqlServer
+from tests.sql.copies import staging, traces
 
 SHOP = """
 CREATE TABLE person (id serial PRIMARY KEY, email text UNIQUE, phone text, boss int REFERENCES person, words tsvector);
@@ -63,17 +63,6 @@ def command(source, target, secret, tmp_path):
         return ["copy", *sides, "--scrub", str(file), "--scratch", str(tmp_path / "scratch")]
 
     return build
-
-
-def staging(server: SqlServer, script: str, user: str = "dev") -> list[str]:
-    return server.sql(script, user, "staging")
-
-
-def traces(server: SqlServer, value: str) -> list[str]:
-    """Return the server's files that contain the value. They include its WAL and its log."""
-    server.sql("CHECKPOINT", "postgres", "postgres")
-    found = subprocess.run(["grep", "-rlsF", value, server.folder], capture_output=True, text=True, check=False)
-    return found.stdout.split()
 
 
 @pytest.mark.core

@@ -7,7 +7,7 @@ import secrets
 import pytest
 
 from tests.sql.command import CommandError, matriarch
-from tests.sql.test_copy import staging, traces
+from tests.sql.copies import staging, traces
 
 TRIGGER_BODIES = {
     "plain": "NEW.lookup := lower(NEW.email);",

@@ -65,14 +65,18 @@ def test_restore_falls_back_only_on_request(target, back_up, user):
     assert_usable(target, MISSING)
 
 
-def test_copy_check_and_drill_fall_back_with_a_warning(target, back_up, tmp_path, capsys):
+def test_copy_check_and_drill_fall_back_with_a_warning(source, target, back_up, tmp_path, capsys):
     store = back_up(MISSING, f"{SCHEMA} INSERT INTO word DEFAULT VALUES")
     (migrations := tmp_path / "migrations").mkdir()
-    (migrations / "001_add.sql").write_text("ALTER TABLE word ADD d int")
+    (migrations / "001_start.sql").write_text("SELECT 1")
+    folder = ("--tool", "sql", "--migrations", migrations)
+    matriarch("migrate", "adopt", "--url", source.url(), *folder, "--up-to", "001_start")
+    matriarch("backup", "--url", source.url("postgres"), *store)
+    (migrations / "002_add.sql").write_text("ALTER TABLE word ADD d int")
     for command in (
         ("copy", "--to", target.url()),
         ("drill",),
-        ("migrate", "check", "--tool", "sql", "--migrations", migrations),
+        ("migrate", "check", *folder),
     ):
         capsys.readouterr()
         matriarch(*command, *store)

@@ -1,6 +1,6 @@
 """Keep the record of a SQLite copy's source outside the database, where a table would be drift to migration tools.
 
-The record is an extended attribute of the file. Where Python or the file system has none, it is a hidden file.
+The record is an extended attribute of the file. On macOS, or if the file system has none, it is a hidden file.
 """
 
 from __future__ import annotations
@@ -18,8 +18,9 @@ def read_provenance(path: Path) -> Provenance:
     """The file may be missing, since the source of a backup can be on another machine."""
     path = path.resolve()
     identity = DatabaseIdentity(str(path.parent), path.name)
-    with contextlib.suppress(OSError, AttributeError):
-        return Provenance.parse(identity, os.getxattr(path, _ATTRIBUTE))
+    if hasattr(os, "getxattr"):
+        with contextlib.suppress(OSError):
+            return Provenance.parse(identity, os.getxattr(path, _ATTRIBUTE))
     with contextlib.suppress(OSError):
         return Provenance.parse(identity, _hidden_file(path).read_bytes())
     return Provenance(identity)
@@ -29,11 +30,12 @@ def write_provenance(path: Path, provenance: Provenance) -> None:
     """Raises OSError."""
     record = provenance.record().encode()
     _hidden_file(path).unlink(missing_ok=True)
-    try:
-        os.setxattr(path, _ATTRIBUTE, record)
-    except (OSError, AttributeError):
-        with _hidden_file(path).open("xb") as file:
-            file.write(record)
+    if hasattr(os, "setxattr"):
+        with contextlib.suppress(OSError):
+            os.setxattr(path, _ATTRIBUTE, record)
+            return
+    with _hidden_file(path).open("xb") as file:
+        file.write(record)
 
 
 def _hidden_file(path: Path) -> Path:

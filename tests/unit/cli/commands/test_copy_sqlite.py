@@ -54,6 +54,10 @@ def copy(*options: str, script: str = SCRUB):
     return matriarch("copy", *sides, "--scrub", "scrub.sql", "--scratch", "out", *options)
 
 
+def outputs() -> list[Path]:
+    return [file for file in Path("out").iterdir() if file.suffix != ".matriarch-copy"]
+
+
 def traces() -> list[Path]:
     return [file for file in Path("out").rglob("*") if file.is_file() and b"secret" in file.read_bytes()]
 
@@ -69,7 +73,7 @@ def test_no_file_has_an_old_value_during_or_after_a_scrub(monkeypatch):
     monkeypatch.setattr(engine, "scrub", observed_scrub)
     matriarch("copy", "--url", "file:shop.db", "--to", f"file:{COPY}")
     assert "admin_log" in str(copy()["warnings"])
-    assert (seen, traces(), list(Path("out").iterdir())) == ([[Path(COPY)]], [], [Path(COPY)])
+    assert (seen, traces(), outputs()) == ([[Path(COPY)]], [], [Path(COPY)])
     assert sql(COPY, "SELECT * FROM external('user1'); SELECT * FROM stored('user1')") == ["user1", "user1"]
     unchanged = """PRAGMA journal_mode; PRAGMA user_version; PRAGMA page_size; PRAGMA integrity_check;
         SELECT rowid FROM visit WHERE person = 1; SELECT sql FROM sqlite_schema ORDER BY name"""
@@ -93,7 +97,7 @@ def test_a_failed_scrub_keeps_the_old_copy(script):
     with pytest.raises(CommandError, match=r"QueryFailed|BadSpec") as failure:
         copy(script=script)
     assert "secret" not in str(failure.value)
-    assert [file.read_bytes() for file in Path("out").iterdir()] == [before]
+    assert [file.read_bytes() for file in outputs()] == [before]
 
 
 @pytest.mark.parametrize("origin", [("--url", "file:shop.db"), ("--store", "store", "--allow-unencrypted")])
@@ -157,6 +161,7 @@ def test_strict_scrub_keeps_the_old_copy_unless_the_column_is_allowed():
 @pytest.mark.parametrize("has_attributes", [True, False])
 def test_swapped_arguments_need_a_confirmation(monkeypatch, has_attributes):
     if not has_attributes:
+        monkeypatch.delattr("os.getxattr", raising=False)
         monkeypatch.delattr("os.setxattr", raising=False)
     matriarch("copy", "--url", "file:shop.db", "--to", "file:prod.db")
     matriarch("copy", "--url", "file:prod.db", "--to", "file:dev.db")
