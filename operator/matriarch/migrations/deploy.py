@@ -106,7 +106,8 @@ async def deploy(
         if isinstance(database, JudgesResult):
             await database.start_deploy(files)
         await database.create_history(table)
-        await database.watch_existing_data()
+        # The drivers of multi-primary and sharded clusters also change tables that no file names.
+        await database.watch_existing_data(None if isinstance(database, JudgesResult) else files)
         applied: list[AppliedMigration] = []
         failure = None
         for file in files:

@@ -16,7 +16,7 @@ _FILTERED = """
     SELECT c.oid, c.relname, pg_has_role(c.relowner, 'USAGE'), EXISTS (
         SELECT FROM pg_catalog.pg_depend WHERE (classid, objid, deptype) = (c.tableoid, c.oid, 'e'))
     FROM pg_catalog.pg_class c JOIN pg_catalog.pg_roles r ON r.oid = c.relowner
-    WHERE c.relrowsecurity
+    WHERE c.relrowsecurity AND ($2::oid[] IS NULL OR c.oid = ANY ($2))
       AND (row_security_active(c.oid) OR $1 AND c.relforcerowsecurity AND NOT (r.rolsuper OR r.rolbypassrls))
     ORDER BY 1
 """
@@ -30,12 +30,17 @@ class FilteredTable:
     of_extension: bool
 
 
-async def filtered_tables(session: Connection, *, or_for_owner: bool = False) -> list[FilteredTable]:
+async def filtered_tables(
+    session: Connection, *, or_for_owner: bool = False, among: Collection[int] | None = None
+) -> list[FilteredTable]:
     """Return the tables on which row security is active for the current role, with or without policies.
 
     `or_for_owner` adds those that are filtered inside their owner's views and SECURITY DEFINER functions.
     """
-    return [FilteredTable(*row) for row in await session.fetch(_FILTERED, or_for_owner)]
+    return [
+        FilteredTable(*row)
+        for row in await session.fetch(_FILTERED, or_for_owner, None if among is None else list(among))
+    ]
 
 
 def force_statement(oids: Collection[int], *, forced: bool) -> str:
@@ -51,7 +56,7 @@ def force_statement(oids: Collection[int], *, forced: bool) -> str:
 @asynccontextmanager
 async def all_rows_visible(session: Connection, oids: Collection[int]) -> AsyncIterator[None]:
     """Lift FORCE on those of the tables that the role owns. After an error, the caller must not commit."""
-    lifted = {table.oid for table in await filtered_tables(session) if table.owned and table.oid in oids}
+    lifted = {table.oid for table in await filtered_tables(session, among=oids) if table.owned}
     if not lifted:
         yield
         return

@@ -28,13 +28,14 @@ RULES = {
     ),
     "keys": (
         r"confkey",
-        """migrations/guards/visibility topology/conversion/shard_keys
+        """topology/conversion/shard_keys
         topology/fdw/bypasses topology/fdw/foreign_keys topology/fdw/templates""",
     ),
     "catalog": (
         r"attnum > 0",
         """backup/postgresql/owner/replaced backup/postgresql/tables/columns controller/database/catalog
-        maintenance/postgresql_target migrations/guards/postgresql online_import/description undo/catalog
+        maintenance/postgresql_target migrations/guards/postgresql/activity migrations/guards/postgresql/emptying
+        online_import/description undo/catalog
         topology/citus/backfill topology/citus/catalog topology/citus/defaults topology/citus/reference_copies
         topology/fdw/migration_step topology/fdw/templates topology/pglogical/migration/one_writer""",
     ),

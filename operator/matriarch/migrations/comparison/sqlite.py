@@ -13,7 +13,9 @@ import apsw
 from matriarch.migrations.comparison.constraints import Constraint, parse_expression, unique_index
 from matriarch.migrations.comparison.scratch import interruptible
 from matriarch.migrations.comparison.state import ColumnState, TableState
-from matriarch.migrations.guards.sqlite import Lineage, LineageTracker, fold
+from matriarch.migrations.guards.sqlite.lineage import Lineage
+from matriarch.migrations.guards.sqlite.tables import fold
+from matriarch.migrations.guards.sqlite.tracker import LineageTracker
 from matriarch.migrations.statements import QUALIFIED, split_clauses, split_statements
 from matriarch.postgres.sql import quote
 

@@ -112,8 +112,11 @@ class Database(Protocol):
     ) -> StepResult:
         """Run the step and then save the history row, in the same transaction if there is one. Raises StepError."""
 
-    async def watch_existing_data(self) -> None:
-        """From now on, roll back a step that destroys data that exists now, unless its allowance covers that."""
+    async def watch_existing_data(self, pending: Sequence[MigrationFile] | None = None) -> None:
+        """From now on, roll back a step that destroys data that exists now, unless its allowance covers that.
+
+        With `pending`, tables that those files cannot reach need not be read.
+        """
 
     async def read_side_effects(self) -> list[Loss]:
         """Return the losses since `watch_existing_data` that stop no step: emptied tables, and what CASCADE dropped."""

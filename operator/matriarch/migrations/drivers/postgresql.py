@@ -23,12 +23,13 @@ from matriarch.migrations.drivers.base import (
     Timeouts,
     poll_lock,
 )
-from matriarch.migrations.guards.cascades import CascadeWatch
 from matriarch.migrations.guards.losses import Loss
-from matriarch.migrations.guards.postgresql import DeployState, StepGuard, tables_with_rows
+from matriarch.migrations.guards.postgresql.cascades import CascadeWatch
+from matriarch.migrations.guards.postgresql.deploy_state import DeployState, read_deploy_state
+from matriarch.migrations.guards.postgresql.step import StepGuard
 from matriarch.migrations.history import HISTORY_TABLES, HistoryRow
 from matriarch.migrations.reasons import MigrationReason
-from matriarch.migrations.source import Engine
+from matriarch.migrations.source import Engine, MigrationFile
 from matriarch.migrations.statements import QUALIFIED, Statement, parse_name
 from matriarch.migrations.steps import CONCURRENT, StatementGroup
 from matriarch.postgres.managed_objects import AUDIT_OWNER
@@ -208,13 +209,9 @@ class PostgresDatabase:
         with _translate_errors():
             await self._session.execute(f"{_RESET}; {set_sql(self._session.dropped)} {self._settings}")
 
-    async def watch_existing_data(self) -> None:
+    async def watch_existing_data(self, pending: Sequence[MigrationFile] | None = None) -> None:
         with _translate_errors():
-            tables = await self.read_tables()
-            existing = await tables_with_rows(self._session, tables)
-            empty = {table.id: table for table in tables if table.id and table.id not in existing}
-            self._deploy = DeployState(CascadeWatch(self._session), existing, empty)
-            await self._deploy.cascades.start()
+            self._deploy = await read_deploy_state(self._session, await self.read_tables(), pending)
 
     async def read_side_effects(self) -> list[Loss]:
         with _translate_errors():
@@ -263,15 +260,16 @@ class PostgresDatabase:
         may_have_committed = not step.transactional
         try:
             tables = await session.fetch(_RELATION_TABLES, list(HISTORY_TABLES.values())) if observe_locks else []
+            guard = StepGuard(session, self._deploy, step)
+            await guard.prepare()
             if step.transactional:
                 await session.execute(self._begin)
-                losses = await self.run_guarded(step)
+                losses = await self.run_guarded(step, guard)
                 if observe_locks:
                     lock = await self._strongest_lock({row[0]: row[1] for row in tables})
                 may_have_committed = True
                 await session.execute(f"{self._save_row(table, make_row())}; COMMIT")
             else:
-                guard = StepGuard(session, self._deploy, step)
                 async with guard.around(step.statements):
                     await self._run_outside_transaction(step.statements[0])
                     await session.repeat_dropped_settings()
@@ -287,9 +285,9 @@ class PostgresDatabase:
         self._deploy.step_warnings = []
         return tuple(dict.fromkeys(warnings))
 
-    async def run_guarded(self, step: StatementGroup) -> list[Loss]:
+    async def run_guarded(self, step: StatementGroup, guard: StepGuard | None = None) -> list[Loss]:
         """Run the statements in the open transaction, and return their losses. Raises StepError or asyncpg's errors."""
-        guard = StepGuard(self._session, self._deploy, step)
+        guard = guard or StepGuard(self._session, self._deploy, step)
         for batch in step.batches():
             async with guard.around(batch):
                 try:

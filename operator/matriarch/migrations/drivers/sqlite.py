@@ -13,7 +13,6 @@ import math
 import os
 import re
 import time
-from collections import Counter
 from collections.abc import AsyncIterator, Callable, Iterator, Sequence
 from dataclasses import replace
 from datetime import UTC, datetime
@@ -35,11 +34,14 @@ from matriarch.migrations.drivers.base import (
     refuse_losses,
 )
 from matriarch.migrations.guards.losses import Loss
-from matriarch.migrations.guards.sqlite import LineageTracker
-from matriarch.migrations.guards.sqlite_settings import foreign_key_actions, name_read_as_string
+from matriarch.migrations.guards.sqlite.access import plan_access
+from matriarch.migrations.guards.sqlite.orphans import OrphanWatch
+from matriarch.migrations.guards.sqlite.settings import foreign_key_actions, name_read_as_string
+from matriarch.migrations.guards.sqlite.tracker import LineageTracker
 from matriarch.migrations.history import HISTORY_TABLES, HistoryRow
 from matriarch.migrations.reasons import MigrationReason
-from matriarch.migrations.source import Engine
+from matriarch.migrations.source import Engine, MigrationFile
+from matriarch.migrations.statements import Statement
 from matriarch.migrations.steps import StatementGroup
 from matriarch.postgres.sql import quote
 
@@ -145,11 +147,9 @@ class SqliteDatabase:
         with self._translate_errors():
             self._tracker.update_labels()
 
-    async def watch_existing_data(self) -> None:
-        names = await self._tables_with_own_data()
-        self._tracker = LineageTracker(self._connection)
+    async def watch_existing_data(self, pending: Sequence[MigrationFile] | None = None) -> None:
+        self._tracker = LineageTracker(self._connection, await self._tables_with_own_data())
         self._is_watching = True
-        await self._in_thread(lambda: self._tracker.watch(names))
 
     async def read_side_effects(self) -> list[Loss]:
         return self._tracker.emptied_tables()
@@ -197,21 +197,21 @@ class SqliteDatabase:
         try:
             self._connection.pragma("foreign_keys", step.foreign_keys)  # This has no effect inside a transaction.
             with self._transaction() if step.transactional else contextlib.nullcontext():
-                orphans = Counter[str]() if step.foreign_keys else self._count_orphans()
-                self._tracker.begin(may_undo=bool(step.without_cascades))
+                # Another connection may have changed the schema. A query reloads it, but `plan_access` does not.
+                self._connection.execute("SELECT 1 FROM sqlite_schema LIMIT 1").fetchall()
+                orphans = None if step.foreign_keys else OrphanWatch(self._connection)
+                self._tracker.begin()
                 for index, statement in enumerate(step.statements):
                     line = statement.line
                     if (name := name_read_as_string(self._connection, statement)) is not None:
                         warnings.append(f"Line {line}: {_QUOTED_NAME.format(name[:60])}")
-                    with foreign_key_actions(self._connection, step, index), self._tracker.around(statement, name):
-                        self._execute(statement.text)
+                    with foreign_key_actions(self._connection, step, index):
+                        self._run_guarded(statement, name, orphans)
                 line = None
                 losses = self._tracker.finish(warnings.append)
                 refuse_losses(step, losses)
-                if not step.foreign_keys and (added := self._count_orphans() - orphans):
-                    tables = ", ".join(f"{count} in {name}" for name, count in added.items())
-                    message = f"rows would violate a foreign key: {tables}"
-                    raise StepError(MigrationReason.FAILED, message, needs_cascades=self._tracker.undo())
+                if orphans is not None:
+                    self._refuse_orphans(step, orphans.count_new())
                 self._save_row(table, make_row())
         except apsw.Error as error:
             reasons: dict[type, MigrationReason] = {
@@ -221,6 +221,21 @@ class SqliteDatabase:
             message = f"{error}. {_NO_EXTENSIONS}" if str(error).startswith(_EXTENSION_ERRORS) else str(error)
             raise StepError(reasons.get(type(error), MigrationReason.FAILED), message, line) from error
         return StepResult(warnings=tuple(warnings), losses=tuple(losses))
+
+    def _run_guarded(self, statement: Statement, quoted_name: str | None, orphans: OrphanWatch | None) -> None:
+        planned = plan_access(self._connection, statement)
+        with (
+            orphans.around(planned) if orphans else contextlib.nullcontext(),
+            self._tracker.around(statement, planned, quoted_name),
+        ):
+            self._execute(statement.text)
+
+    def _refuse_orphans(self, step: StatementGroup, added: dict[str, int]) -> None:
+        if added:
+            self._tracker.undo()
+            tables = ", ".join(f"{count} in {name}" for name, count in added.items())
+            message = f"rows would violate a foreign key: {tables}"
+            raise StepError(MigrationReason.FAILED, message, needs_cascades=bool(step.without_cascades))
 
     def _execute(self, sql: str) -> None:
         self._deadline = time.monotonic() + (self._timeouts.statement or math.inf)
@@ -232,16 +247,6 @@ class SqliteDatabase:
                     pass
         finally:
             self._deadline = math.inf
-
-    def _count_orphans(self) -> Counter[str]:
-        """Count the rows that violate a foreign key, by table."""
-        orphans = Counter[str]()
-        for (name,) in self._connection.execute(_TABLES).fetchall():
-            with contextlib.suppress(apsw.SQLError):  # SQLite cannot check a key whose parent columns are not unique.
-                orphans[str(name)] = self._connection.execute(
-                    "SELECT count(*) FROM pragma_foreign_key_check(?)", (name,)
-                ).get
-        return orphans
 
     @contextlib.contextmanager
     def _transaction(self) -> Iterator[None]:

@@ -18,7 +18,7 @@ from matriarch.common.error_text import safe_error_text
 from matriarch.common.errors import Refused, Unavailable
 from matriarch.migrations.drivers.base import Database, StepError, StepResult
 from matriarch.migrations.drivers.postgresql import PostgresDatabase, open_postgresql, step_error
-from matriarch.migrations.guards.postgresql import ShardedStepGuard
+from matriarch.migrations.guards.postgresql.sharded import ShardedStepGuard
 from matriarch.migrations.history import HistoryRow
 from matriarch.migrations.reasons import MigrationReason
 from matriarch.migrations.source import MigrationFile

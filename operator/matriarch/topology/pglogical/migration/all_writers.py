@@ -143,8 +143,8 @@ class AllWriters(PostgresDatabase):
         for writer in self._writers:
             await writer.reset_session()
 
-    async def watch_existing_data(self) -> None:
-        await self._writers[0].watch_existing_data()  # The others must have the same result.
+    async def watch_existing_data(self, pending: Sequence[MigrationFile] | None = None) -> None:
+        await self._writers[0].watch_existing_data(pending)  # The others must have the same result.
 
     async def read_side_effects(self) -> list[Loss]:
         return await self._writers[0].read_side_effects()

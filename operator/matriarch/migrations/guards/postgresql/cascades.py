@@ -1,7 +1,8 @@
 """Find the triggers, policies and other objects that a statement's CASCADE drops without naming them.
 
 PostgreSQL mentions them only in a notice, which is translated, shortened, and can be switched off. The catalog is
-therefore compared before and after each statement that can cascade. No table is read.
+therefore compared before and after each statement that can cascade. For the usual statements, that covers only what
+depends on the objects that they name. No table is read.
 """
 
 from __future__ import annotations
@@ -12,11 +13,16 @@ from contextlib import asynccontextmanager
 from dataclasses import dataclass
 
 from matriarch.migrations.guards.losses import Loss, LossKind
-from matriarch.migrations.statements import IDENTIFIER
+from matriarch.migrations.guards.postgresql.names import find_relations, possible_names
+from matriarch.migrations.statements import IDENTIFIER, Statement
 from matriarch.sql.server import Session
 
 # In a foreign key or a TRUNCATE, the word concerns rows.
 _CASCADE = re.compile(r"\bDROP\b.*?(?<!DELETE )(?<!UPDATE )\bCASCADE\b", re.IGNORECASE | re.DOTALL)
+_NAMES_ITS_OBJECTS = (
+    r"(ALTER TABLE|DROP (TABLE|(MATERIALIZED )?VIEW|INDEX|SEQUENCE|TRIGGER|POLICY|RULE"
+    r"|TYPE|DOMAIN|FUNCTION|PROCEDURE|SCHEMA))\b(?!.*\bU&)"
+)
 _NAMES = r"(?:\s+IF\s+EXISTS)?((?:[^;,]|,(?!\s*(?:DROP|ADD|ALTER)\b))*?)(?=\bON\b|[;,]\s*(?:DROP|ADD|ALTER)\b|;|$)"
 _EXPLICIT_DROPS = {
     "Default": rf"({IDENTIFIER}|%\S+|')\s*DROP\s+DEFAULT\b",
@@ -38,17 +44,37 @@ _OBJECTS = """
         UNION ALL SELECT CASE attgenerated WHEN '' THEN 'Default' ELSE 'GeneratedColumn' END,
                          CASE attgenerated WHEN '' THEN d.tableoid END, d.oid, adrelid, attname
             FROM pg_attrdef d JOIN pg_attribute ON (attrelid, attnum) = (adrelid, adnum) WHERE attislocal
-    ), places(oid, schema, name) AS (
-        SELECT oid, relnamespace, relname FROM pg_class WHERE oid >= 16384
-        UNION ALL SELECT oid, typnamespace, typname FROM pg_type WHERE typtype = 'd'
-        UNION ALL SELECT oid, oid, NULL FROM pg_namespace
     )
     SELECT kind, id, place, o.name, concat_ws('.', nullif(nspname, 'public'), coalesce(p.name, o.name)), links.columns
-    FROM objects o JOIN places p ON p.oid = place JOIN pg_namespace n ON n.oid = p.schema, LATERAL (
+    FROM objects o, LATERAL (
+        SELECT relnamespace, relname FROM pg_class WHERE oid = place AND oid >= 16384
+        UNION ALL SELECT typnamespace, typname FROM pg_type WHERE oid = place AND typtype = 'd'
+        UNION ALL SELECT place, NULL WHERE kind = 'View'
+        LIMIT 1
+    ) p(schema, name) JOIN pg_namespace n ON n.oid = p.schema, LATERAL (
         SELECT array_agg(refobjsubid) FILTER (WHERE deptype = 'a' AND refobjid = place AND refobjsubid > 0) AS columns,
                bool_or(deptype IN ('i', 'P', 'e')) AS is_part
         FROM pg_depend WHERE classid = class AND objid = id) links
-    WHERE id >= 16384 AND nspname !~ '^pg_' AND is_part IS NOT TRUE
+    WHERE id >= 16384 AND nspname !~ '^pg_' AND is_part IS NOT TRUE AND ($1::oid[] IS NULL OR id = ANY ($1))
+"""
+# The relations $1, and the types, functions and, if $3, schemas that have one of the names $2.
+_NAMED_OBJECTS = """
+    WITH schemas AS (SELECT tableoid, oid FROM pg_namespace WHERE nspname = ANY ($2::text[]::name[]))
+    SELECT 'pg_class'::regclass::oid, unnest($1::oid[])
+    UNION SELECT tableoid, oid FROM pg_type WHERE typname = ANY ($2::name[])
+        AND (typnamespace IN (SELECT oid FROM schemas) OR pg_type_is_visible(oid))
+    UNION SELECT tableoid, oid FROM pg_proc WHERE proname = ANY ($2::name[])
+        AND (pronamespace IN (SELECT oid FROM schemas) OR pg_function_is_visible(oid))
+    UNION SELECT tableoid, oid FROM schemas WHERE $3
+"""
+# Dropping a part, such as the rule of a view, also drops the whole.
+_DIRECT_DEPENDENTS = """
+    SELECT DISTINCT linked.* FROM unnest($1::oid[], $2::oid[]) object(class, id), LATERAL (
+        SELECT classid, objid FROM pg_depend WHERE (refclassid, refobjid) = (class, id)
+        UNION ALL
+        SELECT refclassid, refobjid FROM pg_depend WHERE (classid, objid) = (class, id) AND deptype IN ('i', 'e')
+        OFFSET 0
+    ) linked
 """
 # Column 0 stands for the place itself.
 _REMAINING_PLACES = """
@@ -83,26 +109,29 @@ class CascadeWatch:
 
     def __init__(self, session: Session) -> None:
         self._session = session
-        self._existing: list[_SchemaObject] = []
+        self._existing_oids: set[int] = set()
+        self._existing_keys: set[tuple[str, int, str]] = set()
         self._dropped: list[_SchemaObject] = []
 
     async def start(self) -> None:
         """Only objects that exist now can be lost."""
-        self._existing = await self._read_objects()
+        existing = await self._read_objects()
+        self._existing_oids = {each.oid for each in existing}
+        self._existing_keys = {each.key for each in existing}
         self._dropped = []
 
     @asynccontextmanager
-    async def around(self, code: str) -> AsyncIterator[None]:
-        """Observe a statement, which the block executes. `code` includes the functions that it can call."""
-        if not self._existing or not _CASCADE.search(code):
+    async def around(self, statement: Statement, bodies: str) -> AsyncIterator[None]:
+        """Observe a statement, which the block executes. `bodies` has the functions that it can call."""
+        code = _dropping_code(statement, bodies)
+        if not self._existing_oids or not _CASCADE.search(code):
             yield
             return
-        before = await self._read_objects()
+        at_risk = None if _CASCADE.search(bodies) else await self._read_dependents(statement)
+        before = [each for each in await self._read_objects(at_risk) if self._has_existed(each)]
         yield
-        remaining = {each.oid for each in await self._read_objects()}
-        oids = {each.oid for each in self._existing}
-        keys = {each.key for each in self._existing}
-        dropped = [each for each in before if each.oid not in remaining and (each.oid in oids or each.key in keys)]
+        remaining = {each.oid for each in await self._read_objects(at_risk)}
+        dropped = [each for each in before if each.oid not in remaining]
         self._dropped += [each for each in await self._with_place(dropped) if not each.is_dropped_by_name(code)]
 
     async def read_losses(self) -> list[Loss]:
@@ -126,5 +155,31 @@ class CascadeWatch:
         places = set(map(tuple, rows))
         return [each for each in objects if all((each.place, column) in places for column in each.columns or [0])]
 
-    async def _read_objects(self) -> list[_SchemaObject]:
-        return [_SchemaObject(*row) for row in await self._session.fetch(_OBJECTS)]
+    def _has_existed(self, found: _SchemaObject) -> bool:
+        return found.oid in self._existing_oids or found.key in self._existing_keys
+
+    async def _read_dependents(self, statement: Statement) -> list[int] | None:
+        """Return the objects that the statement can drop, or None if that could be any."""
+        if not statement.match(_NAMES_ITS_OBJECTS):
+            return None
+        relations = await find_relations(self._session, statement.code, any_search_path=False)
+        drops_schema = bool(statement.match(r"DROP SCHEMA\b"))
+        drops_others = drops_schema or statement.match(r"DROP (TYPE|DOMAIN|FUNCTION|PROCEDURE)\b")
+        names = possible_names(statement.code) if drops_others else set()
+        rows = await self._session.fetch(_NAMED_OBJECTS, relations, names, drops_schema)
+        found: set[tuple[int, int]] = set()
+        while added := {(catalog, oid) for catalog, oid in rows} - found:
+            found |= added
+            catalogs, oids = zip(*added, strict=True)
+            rows = await self._session.fetch(_DIRECT_DEPENDENTS, catalogs, oids)
+        return [oid for _, oid in found]
+
+    async def _read_objects(self, among: list[int] | None = None) -> list[_SchemaObject]:
+        return [_SchemaObject(*row) for row in await self._session.fetch(_OBJECTS, among)]
+
+
+def _dropping_code(statement: Statement, bodies: str) -> str:
+    """Return the code in which a DROP would be executed, rather than only defined."""
+    if statement.match(r"(DROP|ALTER)\b"):
+        return statement.code + bodies
+    return statement.text + bodies if statement.match(r"(DO|CALL|SELECT)\b") else ""

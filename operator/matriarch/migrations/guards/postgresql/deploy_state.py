@@ -1,0 +1,67 @@
+"""Record which tables have data when a deploy starts.
+
+A dropped table cannot be asked whether it had rows, so the tables that the migrations can reach are probed in advance,
+before any lock is held. All other tables are assumed to have data. If a migration does reach one, it is protected.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass, field
+
+from matriarch.migrations.drivers.base import Table
+from matriarch.migrations.guards.losses import Loss
+from matriarch.migrations.guards.postgresql.cascades import CascadeWatch
+from matriarch.migrations.guards.postgresql.names import find_relations
+from matriarch.migrations.guards.postgresql.probes import find_empty_tables
+from matriarch.migrations.guards.postgresql.reach import follow_code, with_children
+from matriarch.migrations.source import MigrationFile
+from matriarch.migrations.statements import split_statements
+from matriarch.sql.server import Session
+
+_REACHES_UNNAMED_TABLES = r'(?<!DELETE )(?<!UPDATE )\bCASCADE\b|\b(DROP\s+OWNED|ALL\s+IN\s+TABLESPACE)\b|\bU&"'
+_EVENT_TRIGGER_FUNCTIONS = "SELECT evtfoid::regproc::text FROM pg_event_trigger"
+
+
+@dataclass(slots=True)
+class DeployState:
+    """What the guards of a deploy's steps share."""
+
+    cascades: CascadeWatch
+    existing: dict[int, Table] = field(default_factory=dict)  # the tables that may have data from before the deploy
+    empty: dict[int, Table] = field(default_factory=dict)  # the other tables from before the deploy
+    emptied: dict[int, Loss] = field(default_factory=dict)  # by a targeted delete
+    written: set[int] = field(default_factory=set)  # by the deploy, so their rows no longer show what they had
+    step_warnings: list[str] = field(default_factory=list)  # not yet reported
+
+    async def read_side_effects(self) -> list[Loss]:
+        # A rollback to a savepoint returns a table to `existing`.
+        emptied = [loss for oid, loss in self.emptied.items() if oid not in self.existing]
+        return emptied + await self.cascades.read_losses()
+
+
+async def read_deploy_state(
+    session: Session, tables: Sequence[Table], pending: Sequence[MigrationFile] | None
+) -> DeployState:
+    """Without `pending`, all tables are probed. Must run outside a transaction."""
+    existing = {table.id: table for table in tables if table.id is not None}
+    reachable = await _reachable_tables(session, pending) if pending and existing else None
+    probed = [oid for oid in existing if reachable is None or oid in reachable]
+    empty = {oid: existing.pop(oid) for oid in await find_empty_tables(session, probed)}
+    cascades = CascadeWatch(session)
+    await cascades.start()
+    return DeployState(cascades, existing, empty)
+
+
+async def _reachable_tables(session: Session, files: Sequence[MigrationFile]) -> set[int] | None:
+    """Return None if the files may reach any table."""
+    parts = [name for (name,) in await session.fetch(_EVENT_TRIGGER_FUNCTIONS)]
+    for file in files:
+        for statement in split_statements(file.sql, "postgresql"):
+            strings_are_data = statement.match(r"(INSERT|UPDATE|COMMENT)\b")
+            parts.append(statement.code if strings_are_data else statement.text)
+    code = "\n;".join(parts)
+    reach = await follow_code(session, code, await find_relations(session, code, any_search_path=True))
+    if reach.is_dynamic or reach.has(_REACHES_UNNAMED_TABLES):
+        return None
+    return await with_children(session, reach.relations)
