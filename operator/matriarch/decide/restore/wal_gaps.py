@@ -21,8 +21,11 @@ from matriarch.postgres.timeline import Switch, history_file
 
 SETTLED = timedelta(minutes=10)
 """Files are archived concurrently. Once a file has been stored for this long, no earlier file is still in flight."""
+OVERDUE = timedelta(seconds=90)
+"""The same for a gap that a backup follows. It raises no alarm, and the store's next inspection may be a day away."""
 
 TYPE = "WalContinuous"
+_NO_SEGMENT = (0, 0)
 _TIME = "%Y-%m-%dT%H:%M:%SZ"
 
 
@@ -49,13 +52,14 @@ def find_gaps(
     history file exists but cannot be read here, each with the reason.
     """
     stored = SegmentRanges.of(stored)
-    newest = next((at for at in stored.newest_first() if now - stored[at] >= SETTLED), None)
+    settled = next((at for at in stored.newest_first() if now - stored[at] >= SETTLED), _NO_SEGMENT)
+    overdue = next((at for at in stored.newest_first() if now - stored[at] >= OVERDUE), _NO_SEGMENT)
     bases = sorted(bases, key=lambda b: b.stop)
     if not bases:
         return "The archive's store has no good physical backup, and WAL alone cannot be restored: take one."
-    if newest is None:
+    if overdue == _NO_SEGMENT:
         return ()
-    timeline = max(newest[0], *(b.timeline for b in bases))
+    timeline = max(settled[0], *(b.timeline for b in bases))
     if timeline in unread:
         return (
             f"{history_file(timeline)} cannot be read ({unread[timeline]}), so the archive cannot be checked for gaps."
@@ -70,11 +74,14 @@ def find_gaps(
     begun = min(segments.first for segments in stored.ranges)
     ends: dict[int, WalGap] = {}
     for base, one in zip(led, found, strict=True):
-        first = one.last // SEGMENT_SIZE  # the first missing segment, if any is missing
-        if not one.gap or (timeline_at(begin_of(base, line), first), first) > newest:  # it may be in flight
+        if not one.gap:
             continue
+        first = one.last // SEGMENT_SIZE  # the first missing segment
         following = bisect_right(found, one.last, key=lambda each: each.first)
         until = found[following].first_time if following < len(found) else None
+        missing = (timeline_at(begin_of(base, line), first), first)
+        if missing > (settled if until is None else overdue):  # it may be in flight
+            continue
         if until is None or first >= begun:  # WAL from before archiving began is not a gap
             ends[one.last] = WalGap(since=one.last_time, until=until, lacking=one.gap)
     return tuple(ends.values())

@@ -125,3 +125,9 @@ def test_condition_is_false_only_for_a_gap_without_a_later_backup() -> None:
     assert "after 2026-02-26T02:00:00Z" in found.message
     for message in (found.message, condition([known]).message):  # logical backups are unaffected
         assert "cannot be restored from physical backups and WAL: in the archive" in message
+
+
+def test_recent_gap_stays_reported_after_the_backup_that_it_caused() -> None:
+    files = stored(range(3, 9)) | {(1, number): NOW - timedelta(minutes=2) for number in range(10, 21)}
+    assert find_gaps([base(5), base(20)], files, {}, NOW) == (gap(at(8), LATER, f"{name(9)} is missing."),)
+    assert find_gaps([base(5)], files, {}, NOW) == ()  # the primary reports this one
