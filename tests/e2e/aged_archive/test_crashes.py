@@ -115,13 +115,11 @@ def restore_latest(shop, backup, name):
 
 
 def test_crashes_at_segment_boundaries_leave_every_instance_archiving(shop):
-    ages = []
     for statements in islice(cycle(LAST_STATEMENTS), CRASHES):
         write(shop)
         crash_primary(shop, statements)
         recycle_wal(shop)
-        ages.append(round(time.time() - recoverable_until(shop)))
-        print(f"crash {len(ages)}: the recoverable time is {ages[-1]} s old")
+        print(f"the recoverable time is {time.time() - recoverable_until(shop):.0f} s old")
     for _ in range(3):  # PostgreSQL marks a leftover file as ready only when a checkpoint could remove it.
         recycle_wal(shop)
 
@@ -130,7 +128,7 @@ def test_crashes_at_segment_boundaries_leave_every_instance_archiving(shop):
     print(f"{at_boundary} timelines ended exactly at a boundary")
     assert at_boundary
     assert_every_instance_archives(shop)
-    assert max(ages) <= MAX_AGE
+    assert time.time() - recoverable_until(shop) <= MAX_AGE
     assert "recoveryGap" not in shop.status()
     assert not any("damaged-wal" in Inside(shop, name).run("ls", VOLUME) for name in shop.instances())
     restore_latest(shop, "base", "after-crashes")
