@@ -26,7 +26,7 @@ from matriarch.decide.ha.lease import LeaseState
 from matriarch.decide.ha.logical_slots import synchronized_if_elected
 from matriarch.decide.ha.member import Member
 from matriarch.decide.ha.voters import names_if_elected
-from matriarch.decide.instance.disk_space import should_receive_wal
+from matriarch.decide.instance.disk_space import should_receive_wal, should_remove_wal_early
 from matriarch.decide.instance.replica_repair import PrimaryReport
 from matriarch.postgres.conninfo import Upstream, slot_name
 from matriarch.postgres.lsn import parse_lsn
@@ -115,7 +115,7 @@ class Follower:
             await self._apply_config()
             slots = [slot_name(m.instance) for m in synchronized_if_elected(lease, me)]
             await instance.server.quorum.set_standby_names(names_if_elected(lease, me), slots=slots)
-            if boottime() - self._slots_at > SLOTS_EVERY:
+            if self._slots_are_due():
                 self._slots_at = boottime()
                 if instance.cascades and not instance.copies_slots and await self._remove_slot_copies():
                     return 0.0
@@ -255,6 +255,12 @@ class Follower:
             self._offline_position.reset()
             self._streamed_at = boottime()
         log.info("following %s at epoch %d", source.instance, newest.epoch)
+
+    def _slots_are_due(self) -> bool:
+        """Return whether to advance the slots. They retain all WAL since the last time, which the primary does not."""
+        is_idle = self._slots_task is None or self._slots_task.done()
+        is_urgent = is_idle and should_remove_wal_early(self._instance.volume.space)
+        return boottime() - self._slots_at > (SECOND if is_urgent else SLOTS_EVERY)
 
     async def _keep_slots(self, holder: Member) -> None:
         """Keep slots for all other members on a standby too, so that an election winner has the WAL they lack."""

@@ -32,6 +32,7 @@ T = TypeVar("T")
 DISK = 5.0
 HAND_OVER_EVERY = 60 * SECOND
 ASK_PRIMARY_EVERY = 2 * SECOND
+RESTARTPOINT_PAUSE = 1.0
 ENDED_WITHIN = 300 * SECOND
 
 
@@ -48,6 +49,7 @@ class DiskSpaceMonitor:
         self._has_agent_reserve = False
         self._thread = ThreadPoolExecutor(1, thread_name_prefix="volume")
         self._stuck: asyncio.Future[Any] | None = None
+        self._restartpoint: asyncio.Task[None] | None = None
 
     async def run(self) -> None:
         """Poll until cancelled. Log failures and retry."""
@@ -71,7 +73,8 @@ class DiskSpaceMonitor:
         ended = instance.server.postmaster() is None and any(
             boottime() - end < ENDED_WITHIN for end, _ in instance.postgres.crashes
         )
-        if rules.should_release_ballast(now, ended=ended, leads=instance.is_holder) or await self._blocks_drop(now):
+        is_last_resort = rules.should_release_ballast(now, ended=ended, leads=instance.is_holder)
+        if is_last_resort or await self._standby_needs_ballast(now):
             await self._disk(self._reserve.release)
             log.warning("the volume is full: released its ballast of %d MiB", now.ballast_bytes >> 20)
             now = rules.update_space(now, *await self._disk(self._reserve.measure))
@@ -86,23 +89,34 @@ class DiskSpaceMonitor:
             self._has_agent_reserve = True
         instance.volume.space = now
         self._stopped_since = (self._stopped_since or boottime()) if now.writes_stopped else 0
-        if rules.is_exhausted(now):
+        if rules.should_stop_autovacuum(now):
             self._stop_autovacuum()
+        is_filling = now.used_bytes > before.used_bytes and rules.should_remove_wal_early(now)
+        if is_filling and instance.server_role == "standby" and (not self._restartpoint or self._restartpoint.done()):
+            self._restartpoint = asyncio.create_task(self._force_restartpoint())
         await self._report(before, now)
         if now.writes_stopped and instance.is_holder and instance.server_role == "primary":
             await self._hand_over()
 
-    async def _blocks_drop(self, space: Space) -> bool:
-        """Return whether this standby lacks the space to confirm a DROP on a primary that has stopped writes."""
+    async def _force_restartpoint(self) -> None:
+        """Run a restartpoint at full speed. PostgreSQL spreads it out, and removes old WAL only at its end."""
+        try:
+            await self._instance.server.quorum.checkpoint()
+        except (MatriarchError, OSError) as e:
+            log.info("cannot force a restartpoint: %s", e)
+        await asyncio.sleep(RESTARTPOINT_PAUSE)
+
+    async def _standby_needs_ballast(self, space: Space) -> bool:
+        """Return whether this is a full standby whose primary has stopped writes or will soon."""
         instance = self._instance
         holder = instance.lease.holder if instance.lease is not None else None
         if holder is None or instance.is_holder or boottime() - self._asked_primary < ASK_PRIMARY_EVERY:
             return False
-        if not rules.standby_needs_ballast(space, receiving=instance.standby.following is not None):
+        if space.state != "full" or not space.ballast_bytes:
             return False
         primary = await self._space_of(holder.instance)
         self._asked_primary = boottime()
-        return primary is not None and primary.writes_stopped
+        return primary is not None and rules.standby_needs_ballast(primary)
 
     def _stop_autovacuum(self) -> None:
         """End the running workers. They run no statements, so the guard inside PostgreSQL does not see them."""

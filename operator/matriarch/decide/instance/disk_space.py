@@ -105,7 +105,10 @@ def update_space(before: Space, total: int, free: int, ballast_bytes: int) -> Sp
         state = "low"
     now = replace(before, total_bytes=total, free_bytes=free, ballast_bytes=ballast_bytes, state=state)
     lent = max(0, now.desired_ballast - ballast_bytes)
-    needed = enough_above(total) if before.writes_stopped else full_below(total)
+    # PostgreSQL releases the ballast when a statement reaches the reserve. By the next poll, some space may be back
+    # from the statement's temporary files or the file system's preallocation.
+    was_full = before.writes_stopped or (before.ballast_bytes > 0 and ballast_bytes == 0)
+    needed = enough_above(total) if was_full else full_below(total)
     return replace(now, writes_stopped=free - lent < needed)
 
 
@@ -128,26 +131,38 @@ def poll_interval(space: Space) -> float:
 def should_release_ballast(space: Space, *, ended: bool, leads: bool) -> bool:
     """Return whether to delete the ballast, because PostgreSQL crashed and must restart or a primary is about to crash.
 
-    A running standby only lacks space for more WAL, which it can receive later; see `standby_needs_ballast`.
+    For a running standby, see `standby_needs_ballast`.
     """
     if not space.ballast_bytes or not space.total_bytes:
         return False
     return space.state == "full" and (ended or (leads and space.free_bytes < SEGMENT_SIZE))
 
 
-def standby_needs_ballast(space: Space, *, receiving: bool) -> bool:
-    """Return whether a standby needs its ballast to receive more WAL.
+def standby_needs_ballast(primary: Space) -> bool:
+    """Return whether a standby with a full volume should release its ballast, given the primary's volume.
 
-    It gets it only once the primary has stopped writes. The next WAL is then likely the DROP that frees space on all
-    volumes, and whose commit waits for a standby.
+    A standby removes WAL later than its primary, so it fills first under a bulk load. It crashes if it cannot replay
+    what it has received, and it must receive the whole load before it can confirm a DROP. If the primary is far from
+    full, the ballast would not last until writes stop, so it is kept for a restart.
     """
-    is_short = space.free_bytes < LAST_SEGMENTS or not receiving
-    return space.ballast_bytes > 0 and space.state == "full" and is_short
+    nearly_full = min(primary.total_bytes // 4, enough_above(primary.total_bytes) + GB)
+    return primary.writes_stopped or primary.free_bytes < nearly_full
 
 
-def is_exhausted(space: Space) -> bool:
-    """Return whether even the reserve is nearly used up, so that autovacuum's WAL could crash PostgreSQL."""
-    return space.writes_stopped and space.free_bytes + space.ballast_bytes < LAST_SEGMENTS
+def should_remove_wal_early(space: Space) -> bool:
+    """Return whether a standby is so short of space that it should remove old WAL as soon as it can."""
+    return space.total_bytes > 0 and space.free_bytes < min(space.total_bytes // 4, 3 * enough_above(space.total_bytes))
+
+
+def should_stop_autovacuum(space: Space) -> bool:
+    """Return whether autovacuum's WAL is about to take the space that queries need.
+
+    Vacuuming a rolled-back load frees space in the end, but first writes about as much WAL as the load did. Queries
+    are restricted within `LAST_SEGMENTS`, so it stops two segments earlier, or one if the reserve is small.
+    """
+    margin = space.reserved_bytes - LAST_SEGMENTS - SEGMENT_SIZE
+    margin = min(max(margin, SEGMENT_SIZE), 2 * SEGMENT_SIZE)
+    return space.writes_stopped and space.free_bytes + space.ballast_bytes < LAST_SEGMENTS + margin
 
 
 def should_receive_wal(was_receiving: bool, space: Space) -> bool:

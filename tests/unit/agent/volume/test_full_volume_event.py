@@ -39,7 +39,7 @@ async def test_event_is_recorded_once(left: int) -> None:
         report=StatusReport(warnings={}),
         wake_loop=lambda: None,
         env=SimpleNamespace(instance="orders-1"),
-        server=FakeServer(postmaster=lambda: 1),
+        server=FakeServer(postmaster=lambda: 1, children=lambda _: []),
     )
     notices = AsyncMock()
     volume = DiskSpaceMonitor(instance, reserve, notices)

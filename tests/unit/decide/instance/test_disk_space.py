@@ -182,8 +182,26 @@ def test_writes_are_reported_as_stopped_whenever_postgres_refuses_them(total, sh
 @given(SIZES)
 def test_full_standby_resumes_streaming_with_its_ballast(total):
     full = update_space(Space(), total, 0, disk_space.ballast(total))
-    assert disk_space.standby_needs_ballast(full, receiving=False)
+    assert disk_space.standby_needs_ballast(primary=full)
     released = update_space(full, total, full.ballast_bytes, 0)
     assert disk_space.should_receive_wal(False, released)
-    assert not disk_space.is_exhausted(released)
-    assert disk_space.is_exhausted(update_space(released, total, SEGMENT_SIZE, 0))
+
+
+@given(SIZES)
+def test_standby_keeps_its_ballast_while_the_primary_is_far_from_full(total):
+    assert not disk_space.standby_needs_ballast(primary=Space(total, total // 2))
+
+
+@given(SIZES)
+def test_autovacuum_may_enter_the_reserve_but_stops_a_segment_before_queries_fail(total):
+    at_reserve = update_space(Space(), total, Space(total).reserved_bytes - 1, 0)
+    assert not disk_space.should_stop_autovacuum(at_reserve)
+    assert disk_space.should_stop_autovacuum(update_space(at_reserve, total, 3 * SEGMENT_SIZE - 1, 0))
+
+
+@pytest.mark.parametrize(("free", "stopped"), [(96, True), (112, False)])
+def test_volume_that_was_full_between_two_polls_stops_writes_until_it_has_enough_space(free, stopped):
+    before = update_space(Space(), 960 * MB, 100 * MB, 48 * MB)
+    after = update_space(before, 960 * MB, free * MB, 0)
+    assert after.writes_stopped is stopped
+    assert update_space(after, 960 * MB, free * MB, 0).writes_stopped is stopped
