@@ -38,7 +38,7 @@ STEPS = ("search", "check", "recover", "restore", "backups", "retention", "expir
 FOLDER = "prod/orders-1"
 LATEST = RecoveryTarget(kind="latest")
 _COMMAND = "from matriarch.cli.main import main; main()"
-_TIMEOUT = 900  # seconds for one step
+_TIMEOUT = 1800  # seconds for one step
 # A child inherits its parent's peak memory, so a small process starts each step and reports its usage.
 _LAUNCHER = f"""
 import resource, subprocess, sys

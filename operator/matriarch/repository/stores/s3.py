@@ -260,6 +260,7 @@ def _client(spec: S3Store, connections: int) -> S3Client:
     import boto3
     import botocore.session
     from botocore.config import Config
+    from botocore.hooks import HierarchicalEmitter
 
     def secret(name: str) -> str | None:
         if (found := read_secret(spec.credentials, name)) is None:
@@ -288,9 +289,12 @@ def _client(spec: S3Store, connections: int) -> S3Client:
         s3={"addressing_style": "path" if path_style else "auto", "payload_signing_enabled": False},
         max_pool_connections=connections,
         tcp_keepalive=True,
+        user_agent=f"Boto3/{boto3.__version__}",  # The default is rebuilt twice for each request.
     )
-    chain = botocore.session.get_session()
-    chain.register(s3_listing.EVENT, s3_listing.parse_contents)
+    # Register before the session adds its own handlers, because the first of those parses the whole response.
+    hooks = HierarchicalEmitter()
+    hooks.register_first(s3_listing.EVENT, s3_listing.before_parse)
+    chain = botocore.session.Session(event_hooks=hooks)
     # Without keys, botocore looks up a role. A timeout counts as having none and fails the Job permanently.
     chain.set_config_variable("metadata_service_num_attempts", 3)
     try:

@@ -10,15 +10,20 @@ import re
 from datetime import datetime
 from typing import Any
 
-EVENT = "before-parse.s3.ListObjectsV2"
+EVENT = "before-parse.s3.*"  # Handlers of a wildcard run before those of a single operation.
 
 # A value with an entity or with markup does not match. Servers send the fields in different orders.
 _FIELDS = [re.compile(rf"<{name}>([^<&]+)</{name}>") for name in ("Key", "Size", "LastModified")]
 _BETWEEN_OBJECTS = re.compile(r"</Contents>\s*<Contents>")
 
 
+def before_parse(**event: Any) -> None:
+    if event["operation_model"].name == "ListObjectsV2":
+        parse_contents(**event)
+
+
 def parse_contents(**event: Any) -> None:
-    """Handle EVENT: move the objects from the response's body to the fields that botocore adds to its result."""
+    """Move the objects from the response's body to the fields that botocore adds to its result."""
     response = event["response_dict"]
     head, _, rest = response["body"].partition(b"<Contents>")
     objects, _, tail = rest.rpartition(b"</Contents>")
