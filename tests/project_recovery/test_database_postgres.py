@@ -82,3 +82,24 @@ def test_a_url_without_a_database_backs_up_and_restores_all(server, new_server):
         assert count_items(target, "shop") == 50
         run("backup")
         assert_healthy()
+
+
+def test_kept_rows_do_not_pass_for_the_application(server):
+    server.sql("INSERT INTO item SELECT generate_series(11, 60)")
+    run("restore", "--yes")
+    server.sql("DELETE FROM item WHERE id > 1")
+    backup = result("backup")
+    assert (backup["tables"], backup["rows"]) == (1, 1)
+    assert "--backup backup-" in run("restore", "--table", "item", "--into-schema", "old").output
+    assert server.sql("SELECT count(*) FROM old.item") == [(1,)]
+    assert "postgres_restored" not in run("drill").output
+
+
+def test_a_url_without_a_database_is_copied_and_its_restore_names_all_databases(server):
+    configure(server.url(""))
+    run("copy", "--to", server.url("staging"))
+    assert count_items(server, "staging") == 10
+    backup = result("backup")
+    question = run("restore", code=2).output
+    assert "databases postgres, staging at" in question
+    assert backup["id"][:10] in question

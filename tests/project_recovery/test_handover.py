@@ -44,7 +44,8 @@ def test_backups_continue_after_a_restore_onto_a_new_server(new_server):
     run("restore", "--dry-run")
     assert_refused("PrefixOwnedByAnother")  # An empty server must not displace the real backups.
 
-    run("restore", "--yes")
+    follow(run("status", code=1), "--yes")
+    assert count_items(new) == 50
     run("restore", "--yes")
     run("verify")
     run("expire", "--keep-count", "1")
@@ -103,6 +104,39 @@ def test_the_store_of_an_operator_is_never_continued(folder):
     assert files_in("operator") == before
 
 
+def test_a_prefix_above_the_store_of_an_operator_only_gets_a_warning():
+    execute(Path("app.db"), NOTES)
+    folder = "kubernetes/shop/orders-7"
+    Path("all", folder).mkdir(parents=True)
+    configure("file:./app.db", f"BACKUP_STORE=all\nBACKUP_ENCRYPTION_KEY={KEY}")
+    cluster = ClusterIdentity(namespace="shop", name="orders", uid="1")
+    ownership.claim(LocalDirectory(LocalStore(path="all", prefix=folder)), cluster, "7", "2026-03-01T00:00:00.000Z")
+    before = files_in("all/kubernetes")
+    assert folder in run("backup").output
+    assert_healthy()
+    assert files_in("all/kubernetes") == before
+
+
+def test_a_colleague_only_reads_the_bucket(bucket, tmp_path):
+    settings = dict(line.split("=", 1) for line in bucket.split())
+    for folder, lines in (("production", bucket), ("laptop", "")):
+        (tmp_path / folder).mkdir()
+        os.chdir(tmp_path / folder)
+        execute(Path("app.db"), NOTES)
+        configure("file:./app.db", lines)
+        run("init")
+    Path("app.db").unlink()
+    run(
+        *("restore", "--store", f"s3://{settings['BACKUP_S3_BUCKET']}", "--endpoint", settings["BACKUP_S3_ENDPOINT"]),
+        *("--key-file", "../production/.matriarch/backup.key"),
+        AWS_ACCESS_KEY_ID=settings["BACKUP_S3_ACCESS_KEY"],
+        AWS_SECRET_ACCESS_KEY=settings["BACKUP_S3_SECRET_KEY"],
+    )
+    assert query(Path("app.db"), "SELECT count(*) FROM note") == [2]
+    run("backup")
+    assert_healthy()
+
+
 def test_a_project_that_was_only_moved_keeps_its_folder(tmp_path):
     Path("old").mkdir()
     os.chdir("old")
@@ -127,7 +161,10 @@ def test_backups_continue_after_a_move(new_server, bucket, changes_settings_firs
         configure(server.url("shop"), bucket)
     moved = run("move", "--url", "file:./app.db", "--to", server.url("shop"), "--create-schema")
     if not changes_settings_first:
-        run("backup")
+        assert ".env:DATABASE_URL" in moved.output
+        assert "[StaleDatabase]" in run("backup").output
+        assert result("status", code=1)["conditions"][1]["reason"] == "StaleDatabase"
+        assert "[StaleDatabase]" in run("restore", "--yes", code=1).output
         configure(server.url("shop"), bucket)
 
     assert [store["ok"] for store in result("backup", code=1)["stores"]] == [True, False]

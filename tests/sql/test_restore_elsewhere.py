@@ -25,7 +25,7 @@ def test_in_place_replaces_the_database_in_the_url(source, restore, user):
     restore(staging)
     for selection in ((), ("--database", "shop")):
         source.sql("DELETE FROM note", user, "staging")
-        with pytest.raises(CommandError, match="Replace database staging"):
+        with pytest.raises(CommandError, match="add --yes"):
             restore(staging, "--in-place", *selection)
         assert restore(staging, "--in-place", "--dry-run", *selection)["destination"].startswith("staging at")
         assert source.sql("TABLE note", user, "staging") == []

@@ -43,6 +43,7 @@ class Reason(enum.StrEnum):
     FOREIGN_PARTITIONS = "ForeignPartitions"  # a table has rows on other servers, which a dump would lack
     TARGET_NOT_EMPTY = "TargetNotEmpty"
     DATABASE_NOT_FOUND = "DatabaseNotFound"  # the SQLite file does not exist
+    STALE_DATABASE = "StaleDatabase"  # the application has left the database that its project backs up
     TABLE_NOT_FOUND = "TableNotFound"  # the backup has no table of that name
     UNSUPPORTED_TABLE = "UnsupportedTable"  # such as a view, or a table whose rows the backup lacks
     DATABASE_IN_USE = "DatabaseInUse"  # a process has the SQLite file open, so it cannot be replaced

@@ -15,7 +15,6 @@ from typing import Any
 
 import asyncpg
 
-from matriarch.backup.postgresql.databases import BEFORE
 from matriarch.backup.postgresql.load import target
 from matriarch.backup.postgresql.load.parallel import check_tool
 from matriarch.backup.postgresql.load.request import RestoreRequest
@@ -37,6 +36,7 @@ from matriarch.copies.provenance import DatabaseIdentity, Provenance
 from matriarch.copies.request import CopyOutcome, CopyRequest, source_error
 from matriarch.copies.script import ScrubScript
 from matriarch.jobs.spec import RestoreTask
+from matriarch.postgres.kept_schemas import is_kept_schema
 from matriarch.postgres.session_settings import TEXT_OUTPUT, set_sql
 from matriarch.postgres.sql import quote
 from matriarch.repository.manifest import OpenedManifest
@@ -54,7 +54,6 @@ _STOP_PARTMAN = """
     SELECT format('UPDATE %s.part_config SET automatic_maintenance = ''off''', extnamespace::regnamespace)
     FROM pg_extension WHERE extname = 'pg_partman'
 """
-_KEPT_ROWS = re.compile(rf".*{BEFORE}[0-9a-f]{{10}}")  # a schema with the rows that a restore replaced
 _SOURCE_ONLY_SETTING = re.compile(r"role|default_transaction_read_only|(matriarch|pgaudit)\..*|\w+_preload_libraries")
 
 
@@ -143,7 +142,7 @@ class _CopySteps(SchemaRestore):
         scope, _ = await super()._read_scope()
         self.warnings.clear()  # Unlike a restore, a copy also replaces the schemas that the backup lacks.
         omitted = OPERATOR_SCHEMAS | {SCHEDULERS[name] for name in self._database.extensions if name in SCHEDULERS}
-        saved = {name for name in self._contents.schemas - omitted if not _KEPT_ROWS.fullmatch(name)}
+        saved = {name for name in self._contents.schemas - omitted if not is_kept_schema(name)}
         self._warn("These schemas were not copied, because other roles own them here", list(saved - scope.schemas))
         self._warn("These schemas were not copied, because they were unreadable", list(self._database.omitted_schemas))
         self._stale_schemas = {each.schema for each in destination.objects} - saved

@@ -162,6 +162,7 @@ async def restored_copy(
             tracker=tracker,
             stop=stop,
             is_managed=record_failure,
+            is_temporary=True,
             adopt_server_settings=True,
         )
         load = _load_logical if opened.body.physical is None else _load_physical

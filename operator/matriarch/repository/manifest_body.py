@@ -10,6 +10,7 @@ from dataclasses import dataclass, field
 from typing import Any, Literal
 
 from matriarch.common.jsonclass import LEFT_OUT
+from matriarch.postgres.kept_schemas import is_kept_schema
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -161,6 +162,11 @@ class Details:
     role_passwords: bool
     parts: tuple[Part, ...] = field(default=(), metadata=LEFT_OUT)  # directory format only
     sqlite_tables: tuple[SqliteTable, ...] = field(default=(), metadata=LEFT_OUT)
+
+    @property
+    def application_tables(self) -> list[Table]:
+        """PostgreSQL's tables, without those that a restore replaced. They would make an emptied database look full."""
+        return [table for database in self.databases for table in database.tables if not is_kept_schema(table.schema)]
 
     @property
     def tables(self) -> int:

@@ -134,8 +134,8 @@ def _require_same_database(request: BackupRequest, tables: list[str]) -> list[st
     if not identity.is_same_database(previous, request.path, tables):
         raise Refused(
             f"{store.address} holds the backups of {newest.body.sqlite.path}, not of {request.path}. Give each "
-            "database a directory or prefix of its own. If this file replaces that one, run "
-            "`matriarch backup --same-database`.",
+            "database a directory or prefix of its own. If the data was lost, run `matriarch restore` first. "
+            "If this file has the data and replaces that one, run `matriarch backup --same-database`.",
             reason=Reason.PREFIX_OWNED_BY_ANOTHER,
         )
     lost = {table.name for table in previous.details.sqlite_tables} - set(tables)

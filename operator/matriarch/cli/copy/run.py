@@ -50,8 +50,8 @@ class CopyResult:
 
 
 def copy(options: CopyOptions) -> None:
-    if options.name is None and not options.reads_backup:
-        options = replace(options, url=Project.find().require_database(options.url).url)
+    if options.name is None and not options.url and not options.reads_backup:
+        options = _with_project_database(options)
     command = _CopyCommand(options)
     while isinstance(result := command.attempt(), NeedsConfirmation):
         if options.dry_run:
@@ -76,6 +76,15 @@ def copy(options: CopyOptions) -> None:
         warn_unless_ignored(to)
     facts = {"destination": where, "scrubbed": bool(options.scrub), "dry_run": options.dry_run, "warnings": warnings}
     terminal.show_result({"source": result.source} | asdict(outcome) | facts, printable(text), as_json=options.as_json)
+
+
+def _with_project_database(options: CopyOptions) -> CopyOptions:
+    """A URL without a database connects to `postgres`, as it does for `migrate` and the other commands."""
+    choice = Project.find().require_database(None)
+    database = options.database
+    if not (database or modes.is_sqlite(choice.url) or choice.names):
+        database = "postgres"
+    return replace(options, url=choice.url, database=database)
 
 
 def _parse_destination(url: str) -> Path | Server:

@@ -27,7 +27,7 @@ _NEXT_STEPS = {
 }
 _STEPS_BY_REASON = {
     "WaitingForRestart": "Run `matriarch restart` unless a rolling update is in progress. Then take a physical backup.",
-    "PrefixOwnedByAnother": "Give the database a folder of its own. Until then, every backup to this store is refused.",
+    "PrefixOwnedByAnother": "Restore any lost data first. Backups are refused until the database has its own folder.",
 }
 
 

@@ -198,7 +198,7 @@ class Discovery:
         url = locate(self._root, file, read_urls(self._root, file)[""])
         # Cron has neither an activated virtual environment nor this shell's variables.
         is_repeatable = "/" in tool.command[0] and not os.environ.get("DJANGO_SETTINGS_MODULE")
-        is_followed = is_repeatable and not is_sqlite_url(url) and not find_settings(os.environ)
+        is_followed = is_repeatable and not find_settings(os.environ)
         self._add(Candidate(url, "Django's settings", reference=Reference(file) if is_followed else None))
 
     def _add_exported(self) -> None:

@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
-import contextlib
 import os
 import re
 import subprocess
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 
-from matriarch.cli.settings.project import PRIVATE_FOLDER, make_private_folder
+from matriarch.cli.settings.project import PRIVATE_FOLDER, PROJECT_FILE, make_private_folder
 from matriarch.cli.terminal import note, printable, warn
 from matriarch.common.plural import counted
 
@@ -75,8 +74,25 @@ def tracked_by_git(paths: Sequence[Path]) -> set[Path]:
 
 
 def warn_unless_ignored(path: Path) -> None:
-    """Warn if a file with real data could be committed. Git exits with 128 outside a repository."""
+    """Warn if a file with real data could be committed."""
+    if _is_ignored(path) is False:
+        warn(printable(f"Git does not ignore {path}, which has real data. Add it to .gitignore."))
+
+
+def warn_if_settings_are_ignored() -> None:
+    """A pattern such as `*.env` also matches the project's file."""
+    if _is_ignored(Path(PROJECT_FILE)):
+        warn(
+            f"Git ignores {PROJECT_FILE}, so a fresh clone would lack these settings. "
+            f"Keep secrets out of it, and run `git add --force {PROJECT_FILE}`."
+        )
+
+
+def _is_ignored(path: Path) -> bool | None:
+    """Return None without Git, or outside a repository, where it exits with 128."""
     command = ["git", "check-ignore", "--quiet", "--", path.name]
-    with contextlib.suppress(OSError, subprocess.TimeoutExpired):
-        if subprocess.run(command, cwd=path.parent, capture_output=True, timeout=10, check=False).returncode == 1:
-            warn(printable(f"Git does not ignore {path}, which has real data. Add it to .gitignore."))
+    try:
+        code = subprocess.run(command, cwd=path.parent, capture_output=True, timeout=10, check=False).returncode
+    except (OSError, subprocess.TimeoutExpired):
+        return None
+    return code == 0 if code in (0, 1) else None

@@ -59,7 +59,7 @@ async def _hand_over_store(project: Project, spec: StoreSpec, url: str) -> list[
     if is_private and not project.local_store.exists():
         return []
     open_folder = cache(partial(open_store, outage=STORE_OUTAGE))
-    folder = await folder_for_backup(spec, open_folder, url, may_start=is_private)
+    folder = await folder_for_backup(spec, open_folder, url, may_start=is_private, has_data=True)
     store = open_folder(folder)
     if folder == spec or await in_thread(lambda: any(store.list("manifests"))):
         return []

@@ -22,6 +22,7 @@ from matriarch.cli.project import files
 from matriarch.cli.project.candidates import Candidate
 from matriarch.cli.project.choice import choose_database, require_published_port
 from matriarch.cli.project.earlier_backups import EarlierBackups, describe_next_steps, read_earlier_backups
+from matriarch.cli.project.stale_database import record_other_databases
 from matriarch.cli.settings import stores
 from matriarch.cli.settings.project import PRIVATE_FOLDER, PROJECT_FILE, DatabaseChoice, Project
 from matriarch.cli.settings.sources.reference import Reference, resolve
@@ -72,7 +73,8 @@ def set_up(url: str | None, source: str | None, store: str | None, *, yes: bool)
         question = "Save these settings?" if earlier else "Save these settings and take a backup?"
         # Nothing is replaced, so a script needs no --yes.
         terminal.confirm(question, yes=yes or not sys.stdin.isatty())
-        _write(project, additions)
+        _write(project, database, additions)
+        files.warn_if_settings_are_ignored()
         for spec in specs:
             create_directory(spec)
         if earlier:  # The database may be empty or hold only seed data, and `restore` takes the newest backup.
@@ -247,7 +249,7 @@ def _require_no_other_key(earlier: Sequence[EarlierBackups], path: Path) -> None
             )
 
 
-def _write(project: Project, new: _Additions) -> None:
+def _write(project: Project, database: DatabaseChoice, new: _Additions) -> None:
     try:
         missing = {path: text for path, text in new.secrets.items() if not path.exists()}
         for path, text in new.secrets.items():
@@ -258,6 +260,7 @@ def _write(project: Project, new: _Additions) -> None:
             files.create(path, text + "\n")
         if not project.is_initialized:
             files.create(project.root / PROJECT_FILE, files.settings_text(new.settings), 0o644)
+            record_other_databases(Project(project.root, is_initialized=True), database)
     except OSError as error:
         raise Refused(f"Cannot write {error.filename}: {error.strerror}.", reason=Reason.PERMISSION_DENIED) from None
 

@@ -11,6 +11,7 @@ from typing import Any
 
 from matriarch.backup.survivors import checked_retention
 from matriarch.cli.project.handover import hand_over
+from matriarch.cli.project.stale_database import require_current_database
 from matriarch.cli.serve.database import Database, refuse_options
 from matriarch.cli.serve.notification import notify
 from matriarch.cli.serve.operations import Operation, Operations
@@ -67,11 +68,16 @@ class Backups:
         policy = self._settings.backups
         task = self._database.backup_task(BackupTask(encryption=policy.encrypt), {})
         try:
+            self._require_current_database()
             async with self._database.reading():
                 await check_next_backup(store.spec, store.open_folder, self._settings.url, task, policy.keys)
         except MatriarchError as error:
             return [error]
         return []
+
+    def _require_current_database(self) -> None:
+        if self._settings.is_project:
+            require_current_database(Project.find(), self._settings.url)
 
     async def stored(self) -> list[tuple[StoreReader, StoredBackup]]:
         """Return the backups of the stores that respond, newest first. Raises Unavailable if none does."""
@@ -158,6 +164,8 @@ class Backups:
         target = operation.target = options.get("target")
         if target is not None:
             self._database.check_copy(target)
+        else:
+            self._require_current_database()
         by_name = {backup.manifest.name: (store, backup.manifest) for store, backup in stored}
         candidates = [names.BackupCandidate(name, manifest.body.resource) for name, (_, manifest) in by_name.items()]
         store, manifest = by_name[names.find(options["backupId"], candidates)]

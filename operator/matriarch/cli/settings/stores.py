@@ -83,6 +83,12 @@ def _s3_endpoint(project: Project, flag: str | None) -> str | None:
 def configured_buckets(project: Project, endpoint: str | None) -> list[StoreSpec]:
     """Return the stores of BACKUP_S3_*, BACKUP_GCS_* and BACKUP_AZURE_*. Raises Refused."""
     settings = Settings(project.values(_KNOWN.intersection(project.names(BUCKET_PREFIXES))))
+    if project.lookup("BACKUP_S3_ACCESS_KEY") and not project.lookup("BACKUP_S3_BUCKET"):
+        raise bad_value(
+            "BACKUP_S3_ACCESS_KEY is set, but BACKUP_S3_BUCKET is not. Set it to back up to that bucket. To only read "
+            "a bucket with --store, remove the BACKUP_S3_ settings, and export AWS_ACCESS_KEY_ID and "
+            "AWS_SECRET_ACCESS_KEY."
+        )
     stores = []
     if s3 := backup.read_s3(settings):
         secrets = in_memory({"access-key": s3.keys[0], "secret-key": s3.keys[1]}) if s3.keys else ""

@@ -16,7 +16,7 @@ from matriarch.cli.options import StoreOptions, parse_rate
 from matriarch.cli.settings import stores
 from matriarch.cli.settings.project import PRIVATE_FOLDER, Project, make_private_folder
 from matriarch.cli.settings.variables import BOOLEANS
-from matriarch.cli.standalone.backups.own_folder import folder_for_backup
+from matriarch.cli.standalone.backups.own_folder import folder_for_backup, shared_prefix_warnings
 from matriarch.cli.standalone.store_choice import choose_store
 from matriarch.cli.standalone.transfer import Transfer
 from matriarch.cli.terminal import note, warn
@@ -201,7 +201,9 @@ class StoreAccess:
         if self.encrypts and not self.keys:
             return store  # The backup reports that first.
         folder = folder_for_backup(self.spec, self.open_folder, url, may_start=same_database)
-        return self.open_folder(self.run(folder, "Connecting"))
+        store = self.open_folder(self.run(folder, "Connecting"))
+        warn(*self.call(lambda: shared_prefix_warnings(self.spec, self.open_folder), "Connecting"))
+        return store
 
     def transfer(self, store: Store) -> Transfer:
         return Transfer(store, self.keys, self.tracker, self.stop)

@@ -19,6 +19,7 @@ from matriarch.cli.doctor.check import Area, Check, Problem, listed
 from matriarch.cli.doctor.migrations import MigrationFacts, MigrationHistory, check_migrations
 from matriarch.cli.doctor.performance import PerformanceFacts, check_performance
 from matriarch.cli.doctor.replication import check_replication
+from matriarch.cli.project.stale_database import require_current_database
 from matriarch.cli.settings.project import Project
 from matriarch.cli.settings.stores import choose_stores, is_on, read_keys, unused_settings
 from matriarch.cli.standalone.backups.own_folder import current_folder
@@ -55,6 +56,7 @@ class Subject:
     tool: Tool
     uses_configured_stores: bool = False
     databases: tuple[str, ...] = ()  # to back up; empty for those that the URL selects
+    is_project: bool = False  # `url` comes from the settings
 
 
 async def diagnose(subject: Subject, areas: Sequence[Area]) -> dict[Area, list[Check]]:
@@ -180,6 +182,8 @@ async def _store_facts(subject: Subject, spec: StoreSpec, project: Project) -> B
     if subject.url is None or facts.store is None:
         return facts
     try:
+        if subject.is_project:
+            require_current_database(Project.find(), subject.url)
         owner = await asyncio.to_thread(ownership.read_owner, open_folder(folder))
         if subject.store and owner and owner.cluster:  # The operator takes the next backup, not this machine.
             return facts

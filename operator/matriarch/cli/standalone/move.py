@@ -13,6 +13,7 @@ from zoneinfo import ZoneInfo
 
 from matriarch.cli import terminal
 from matriarch.cli.project.handover import continue_backups
+from matriarch.cli.project.stale_database import record_move, steps_after_move
 from matriarch.cli.settings.project import DatabaseChoice, Project
 from matriarch.cli.standalone import move_report
 from matriarch.cli.terminal import Exit, usage, warn
@@ -145,9 +146,11 @@ def _continue_project_backups(source: Path, target_url: str) -> None:
     except Refused:  # The move itself needs no settings.
         return
     if is_source:
-        terminal.note(
-            "Next, point the application's database setting at the target. Until then, backups read the file."
-        )
+        terminal.note(terminal.printable(f"Backups still read the SQLite file. {steps_after_move(project)}"))
+        try:
+            record_move(project, database)
+        except OSError as error:
+            warn(f"Cannot write {error.filename}: {error.strerror}.")
     if is_source or is_target:
         continue_backups(target_url)
 

@@ -9,6 +9,7 @@ from typing import NamedTuple
 
 from matriarch.common.errors import Refused
 from matriarch.common.reasons import Reason
+from matriarch.postgres.kept_schemas import is_kept_schema
 from matriarch.postgres.sql import quote
 
 MAX_NAME_BYTES = 63
@@ -50,8 +51,10 @@ def resolve_tables(
 
 
 def _resolve(text: str, tables: Collection[TableName], place: str, advice: str) -> TableName:
-    found = [table for table in tables if text in table.spellings()]
-    found = found or [table for table in tables if text.lower() in map(str.lower, table.spellings())]
+    # The rows that a restore replaced are older than the backup, so they are taken only with their schema's name.
+    eligible = [table for table in tables if not is_kept_schema(table.schema) or table.schema.lower() in text.lower()]
+    found = [table for table in eligible if text in table.spellings()]
+    found = found or [table for table in eligible if text.lower() in map(str.lower, table.spellings())]
     if len(found) == 1:
         return found[0]
     if found:

@@ -37,3 +37,11 @@ def test_copies_have_distinct_names() -> None:
     for tables in ([*logs, TableName("c", "a_log")], [TableName(schema, "x" * 63) for schema in "ab"]):
         with pytest.raises(Refused):
             copy_names(tables)
+
+
+def test_a_table_that_a_restore_replaced_needs_its_schema():
+    live = TableName("public", "Expense")
+    kept = TableName("public_before_0d629ad32b", "Expense")
+    assert resolve_tables(["Expense", kept.sql], [kept, live]) == [live, kept]
+    with pytest.raises(Refused, match=kept.schema):
+        resolve_tables(["Expense"], [kept])

@@ -232,7 +232,14 @@ async def _load(
     )
     done = await restore.restore(
         RestoreRequest(
-            store=store, servers=[place.server], keys=keys, task=wanted, tracker=clock, stop=stop, is_managed=True
+            store=store,
+            servers=[place.server],
+            keys=keys,
+            task=wanted,
+            tracker=clock,
+            stop=stop,
+            is_managed=True,
+            is_temporary=True,
         )
     )
     clock.step("Comparing")

@@ -313,8 +313,8 @@ async def _attempt(request: BackupRequest, name: BackupName, prefer: Prefer) -> 
             snapshot_lsn=dumped[0].snapshot_lsn if dumped else "0/0",
             encryption=encryption,
             object=data,
-            tables=details.tables,
-            rows=details.rows,
+            tables=len(details.application_tables),
+            rows=sum(table.rows for table in details.application_tables),
             warnings=tuple(warnings),
             details="",
             directory=None if parts is None else parts.summary,
@@ -359,7 +359,9 @@ def _warnings(details: Details, known: list[DatabaseInfo]) -> list[str]:
         ]
     if not known:
         warnings.append("The server has no application database; only roles are in the backup.")
-    elif details.databases and details.tables == 0 and not any(d.unlogged_skipped for d in details.databases):
+    elif (
+        details.databases and not details.application_tables and not any(d.unlogged_skipped for d in details.databases)
+    ):
         empty = ", ".join(d.name for d in details.databases[:5])
         warnings.append(f"The backup has no tables, because there are none in {empty}.")
     if any(not d.restricted for d in details.databases):

@@ -26,5 +26,7 @@ class RestoreRequest:
     """The target is a cluster or a temporary server, so a failure to load is recorded as the backup's fault."""
     adopt_server_settings: bool = False
     """The target stands in for the source, so its databases get the source server's time zone and similar settings."""
+    is_temporary: bool = False
+    """The target is deleted after a check, so the names of its databases do not concern the user."""
     into_postgres: bool = False
     """Restore the database `postgres` under its own name, unless the operator runs the server."""

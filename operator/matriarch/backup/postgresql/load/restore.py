@@ -168,7 +168,7 @@ async def _restore_databases(
         names = naming.target_names(
             [d.name for d in wanted], [d.name for d in opened.details.databases], task.renamed or {}
         )
-        if POSTGRES in names and POSTGRES not in (task.renamed or {}):
+        if POSTGRES in names and POSTGRES not in (task.renamed or {}) and not request.is_temporary:
             request.tracker.warnings.append(
                 f"The tables of the database postgres are restored into {names[POSTGRES]}; postgres itself is "
                 "unchanged."

@@ -12,7 +12,8 @@ from matriarch.cli.backup_options import BackupOptions, ExpireOptions, VerifyOpt
 from matriarch.cli.commands.target import OR_INIT, require_name_for_namespace
 from matriarch.cli.options import CatalogOptions, Name, Namespace, Yes, parse_rate
 from matriarch.cli.settings.project import Project
-from matriarch.cli.terminal import usage
+from matriarch.cli.terminal import Exit, usage, warn
+from matriarch.common.errors import Refused
 
 
 def backup(context: typer.Context, options: BackupOptions) -> None:
@@ -29,9 +30,11 @@ def backup(context: typer.Context, options: BackupOptions) -> None:
         require_name_for_namespace(name, options.namespace)
     if name is not None and url is not None:
         usage("Specify either NAME, for a cluster in Kubernetes, or --url and --store.")
+    is_project = False
     if name is None and (choice := Project.find().database(url)):
         url = choice.url
-        if (choice.file or not (options.url or options.store)) and options.method == "logical":
+        is_project = bool(choice.file) or not (options.url or options.store)
+        if is_project and options.method == "logical":
             options = replace(options, database=options.database or choice.names)
     if modes.is_sqlite(url):
         modes.refuse(context, modes.BACKUP_SQLITE)
@@ -46,6 +49,21 @@ def backup(context: typer.Context, options: BackupOptions) -> None:
     from matriarch.cli.standalone.backups.create import back_up
 
     back_up(url, options, is_compress_given=modes.given(context, "compress"))
+    if is_project:
+        _report_stale_database(url)
+
+
+def _report_stale_database(url: str) -> None:
+    """The backup is taken first, because the application may still use this database."""
+    from matriarch.cli.project.stale_database import has_saved_copy, require_current_database
+
+    project = Project.find()
+    try:
+        require_current_database(project, url)
+    except Refused as error:
+        warn(f"{error} [{error.reason}]")
+        if has_saved_copy(project):  # Otherwise, a setting of the application still names this database.
+            raise SystemExit(Exit.DEGRADED) from None
 
 
 def _check_method(context: typer.Context, options: BackupOptions, url: str | None) -> None:

@@ -51,13 +51,20 @@ def restore(context: typer.Context, options: RestoreOptions) -> None:
 
 def _with_settings(project: Project, options: RestoreOptions) -> RestoreOptions:
     """Without a destination, the project's database is replaced. Both engines confirm that first."""
+    from matriarch.cli.project.stale_database import require_current_database
     from matriarch.cli.standalone.context import StoreAccess
 
     if options.store is None:
         require_name_for_namespace(None, options.namespace)
     options = replace(options, allow_unencrypted=not StoreAccess(options).encrypts)
-    if options.to or options.to_directory or (choice := project.database(None)) is None:
+    if options.to or options.to_directory:
         return options
+    if (choice := project.database(None)) is None:
+        usage(
+            "No database to restore into is set. Run `matriarch init` in your project, or give one destination: "
+            "--to URL, or --to-directory DIR for a physical backup."
+        )
+    require_current_database(project, choice.url)
     if modes.is_sqlite(choice.url) or options.table:
         return replace(options, to=choice.url)
     # Selecting it by name keeps the backup of another database, and the server's other databases, out of this.
@@ -87,11 +94,10 @@ def _check_selection(context: typer.Context, options: RestoreOptions) -> None:
 def _restore_from_store(context: typer.Context, options: RestoreOptions, *, is_project: bool) -> None:
     to = options.to
     directory = options.to_directory
-    if (to is None) == (directory is None) or options.name is not None or options.source is not None:
-        usage(
-            "--store takes no NAME or --from and requires one destination: --to URL, or --to-directory DIR "
-            "for a physical backup."
-        )
+    if options.name is not None or options.source is not None:
+        usage("A restore from a store takes no NAME or --from. Choose the backup with --backup.")
+    if to is not None and directory is not None:
+        usage("Give only one destination: --to URL, or --to-directory DIR for a physical backup.")
     if options.dry_run and (directory is not None or options.table):
         usage("--dry-run does not apply to --to-directory or --table, which replace nothing.")
     if directory is not None:

@@ -69,7 +69,10 @@ def doctor(
 
         tool = tool if modes.given(context, "tool") else project.tool or tool
         databases = tuple(choice.names) if choice and (choice.file or uses_settings) else ()
-        subject = Subject(url, store, endpoint, migrations or project.migrations, tool, uses_settings, databases)
+        is_project = uses_settings and not modes.given(context, "url")
+        subject = Subject(
+            url, store, endpoint, migrations or project.migrations, tool, uses_settings, databases, is_project
+        )
         diagnosis = out.read(diagnose(subject, areas), "Running the checks")
     checks = [{"area": each, **to_document(check)} for each, found in diagnosis.items() for check in found]
     healthy = all(check["result"] != "fail" for check in checks)

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import re
+import sys
+from dataclasses import replace
 
 from matriarch.backup.postgresql import subscriptions
 from matriarch.backup.postgresql.load.naming import default_name, renamed_by_url
@@ -25,6 +27,7 @@ from matriarch.common.reasons import Reason
 from matriarch.jobs.result import RestoreResult
 from matriarch.jobs.spec import RestoreTask
 from matriarch.postgres.providers import LeftOut
+from matriarch.repository.inventory import check_before_restore
 from matriarch.repository.manifest import OpenedManifest
 from matriarch.repository.manifest_reader import find_trusted, require_engine
 from matriarch.repository.names import new_id
@@ -78,15 +81,13 @@ async def _plan(
     return store, task, opened
 
 
-def _confirm(server: Server, options: RestoreOptions) -> None:
-    if server.database in ("template0", "template1"):
-        usage(f"--in-place cannot replace {server.database}. End the URL with the name of the database to replace.")
-    selected = tuple(options.database or ())
-    in_url = selected_databases(server)
-    replaced = selected if set(in_url) <= set(selected) else in_url
-    what = f"database {', '.join(replaced)}" if replaced else "all databases in the backup"
-    origin = f" with the backup of {', '.join(selected)}" if selected and selected != replaced else ""
-    terminal.confirm(f"Replace {what} at {server.address}{origin}?", yes=options.yes or options.dry_run)
+def _confirm(server: Server, names: list[str], task: RestoreTask, backup: str) -> None:
+    noun = "database" if len(names) == 1 else "databases"
+    what = f"{noun} {', '.join(names)}" if names else "the roles"
+    origin = f"{', '.join(task.renamed)} of {backup}" if task.renamed else backup
+    fate = "kept" if task.keep_old else "deleted"
+    question = f"Replace {what} at {server.address} with {origin}? The replaced data is {fate}."
+    terminal.confirm(terminal.printable(question), yes=False)
 
 
 def _with_safe_advice(error: Refused, server: Server) -> Refused:
@@ -111,19 +112,27 @@ async def _target_names(url: str, task: RestoreTask, saved: list[str], *, is_pro
 def restore(url: str, options: RestoreOptions, *, is_project: bool = False) -> None:
     """`is_project` means that `url` is the application's own, from the settings."""
     server = Server.from_url(url)
-    if options.in_place:
-        _confirm(server, options)
+    if options.in_place and server.database in ("template0", "template1"):
+        usage(f"--in-place cannot replace {server.database}. End the URL with the name of the database to replace.")
+    must_ask = options.in_place and not (options.yes or options.dry_run)
+    if must_ask and not is_project and not sys.stdin.isatty():  # A script learns this before anything is contacted.
+        usage(f"--in-place replaces data at {server.address}. See which with --dry-run, then add --yes.")
     access = StoreAccess.for_reading(options, options.backup_id, options.max_rate)
     store, task, opened = access.run(_plan(server, access, options))
     if options.in_place and options.backup_id == "latest":
         warn(*access.run(check_latest(access.spec, access.open_folder, url), "reading manifests"))
-    if options.dry_run:
+    if options.dry_run or must_ask:
         saved = [database.name for database in opened.details.databases]
         if unknown := sorted(set(task.databases).difference(saved)):
             usage(f"{opened.body.name} has no database {unknown[0]}.")
-        names = ", ".join(access.run(_target_names(url, task, saved, is_project=is_project)))
-        show_preview(opened.body.name, f"{names} at {server.address}", options, replaces=options.in_place)
-        return
+        names = access.run(_target_names(url, task, saved, is_project=is_project))
+        if options.dry_run:
+            destination = f"{', '.join(names)} at {server.address}"
+            show_preview(opened.body.name, destination, options, replaces=options.in_place)
+            return
+        access.call(lambda: check_before_restore(store, opened.manifest, is_latest=options.backup_id == "latest"))
+        _confirm(server, names, task, opened.body.name)
+        task = replace(task, backup=opened.body.name)  # Another backup may have become the latest meanwhile.
 
     async def work() -> RestoreResult:
         try:

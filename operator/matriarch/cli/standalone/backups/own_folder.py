@@ -83,20 +83,29 @@ def find_own_folder(spec: StoreSpec, open_folder: OpenStore, writer: BackupWrite
     return next(iter(possible), None)
 
 
-async def folder_for_backup(spec: StoreSpec, open_folder: OpenStore, url: str, *, may_start: bool = False) -> StoreSpec:
-    """Return the database's generation. Without `may_start`, raises Refused (PrefixOwnedByAnother) if it has none."""
+async def folder_for_backup(
+    spec: StoreSpec, open_folder: OpenStore, url: str, *, may_start: bool = False, has_data: bool = False
+) -> StoreSpec:
+    """Return the database's generation. Without `may_start`, raises Refused (PrefixOwnedByAnother) if it has none.
+
+    `has_data` means that a restore or a move has just filled the database, so the error suggests no restore.
+    """
     root = open_folder(spec)
     await in_thread(root.check)
     writer = await identify(url)
 
     def find_or_start() -> StoreSpec:
         owner = ownership.read_owner(root)
-        if owner is None and (cluster := _cluster_below(spec, open_folder)) is not None:
-            raise _owned_by_another(root, cluster)
+        if owner is None:
+            for path, cluster in _clusters_below(spec, open_folder).items():
+                # NAMESPACE/CLUSTER-ID is directly below the operator's own store. If that had an owner, a Restore
+                # that names the store would get this database instead of the cluster.
+                if path.count("/") <= 1:
+                    raise _owned_by_another(root, cluster)
         if (folder := find_own_folder(spec, open_folder, writer)) is not None:
             return folder
         if not may_start or (owner is not None and owner.cluster is not None):
-            raise _owned_by_another(root, owner)
+            raise _owned_by_another(root, owner, has_data=has_data)
         folder = generations.add_generation(spec, root)
         is_sqlite = writer.file is not None
         ownership.claim(open_folder(folder), None, writer.system_identifier, timestamp(root.now()), sqlite=is_sqlite)
@@ -105,28 +114,38 @@ async def folder_for_backup(spec: StoreSpec, open_folder: OpenStore, url: str, *
     return await in_thread(find_or_start)
 
 
-def _cluster_below(spec: StoreSpec, open_folder: OpenStore) -> ownership.FolderOwner | None:
-    """Return a cluster that the operator backs up below this prefix.
+def shared_prefix_warnings(spec: StoreSpec, open_folder: OpenStore) -> list[str]:
+    """Before a store's first backup, name the clusters whose own store is further down in it."""
+    store = open_folder(spec)
+    if ownership.read_owner(store) is not None:
+        return []
+    return [
+        f"{store.address} also holds the backups of {cluster}. To restore those, name their folder, {path}."
+        for path, cluster in _clusters_below(spec, open_folder).items()
+    ]
 
-    A Restore that names only the prefix finds that cluster. If the prefix had an owner, it would restore that.
-    """
+
+def _clusters_below(spec: StoreSpec, open_folder: OpenStore) -> dict[str, ownership.FolderOwner]:
+    """Return the clusters that the operator backs up below this prefix, by folder."""
+    clusters = {}
     with contextlib.suppress(Refused, Corrupt):  # The prefix may hold other programs' files.
         entries = islice(open_folder(spec).list(""), _SEARCHED_OBJECTS)
         for folder in {match[1] for entry in entries if (match := _IN_CLUSTER_FOLDER.match(entry.key))}:
             if (owner := ownership.read_owner(open_folder(spec.below(folder)))) and owner.cluster:
-                return owner
-    return None
+                clusters[folder] = owner
+    return clusters
 
 
-def _owned_by_another(store: Store, owner: ownership.FolderOwner | None) -> Refused:
+def _owned_by_another(store: Store, owner: ownership.FolderOwner | None, *, has_data: bool = False) -> Refused:
     own_store = "give this database a directory or prefix of its own, with BACKUP_STORE or --store"
     if owner is not None and owner.cluster is not None:
         message = f"{store.address} holds the backups of {owner}, which the operator manages; {own_store}."
     else:
+        restore = "" if has_data else "If the data was lost, run `matriarch restore` first. "
         message = (
-            f"{store.address} holds the backups of another database. If this one replaces it, and the data has been "
-            "restored or moved here, run `matriarch backup --same-database` once: backups then continue in a new "
-            f"folder, and the older ones stay. If the other one is still in use, {own_store}."
+            f"{store.address} holds the backups of another database. {restore}If this database has the data and "
+            "replaces the other, run `matriarch backup --same-database` once: backups then continue in a new folder, "
+            f"and the older ones stay. If the other one is still in use, {own_store}."
         )
     return Refused(message, reason=Reason.PREFIX_OWNED_BY_ANOTHER)
 
