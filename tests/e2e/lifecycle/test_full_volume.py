@@ -10,7 +10,8 @@ import asyncpg
 import pytest
 
 from dev.clients.kubectl import Kubectl, wait
-from dev.clients.product import Cluster
+from dev.clients.product import Cluster, s3_store
+from tests.e2e.bootstrap.lost_namespace import core_object
 from tests.e2e.inside import VOLUME, Inside, condition_of, events, wait_condition
 
 MB = 1 << 20
@@ -171,3 +172,32 @@ def test_bulk_insert_leaves_space_for_reads_and_drop(kubectl: Kubectl, namespace
         inside.vacate()
     cluster.wait_ready(timeout=120)
     database.execute("INSERT INTO kept VALUES (2)")
+
+
+def test_autovacuum_after_a_refused_insert_leaves_space_for_reads_and_drop(kubectl, namespace, ground):
+    server = ground.s3()
+    server.make_bucket("full-volume")
+    access = {"ACCESS_KEY_ID": server.access_key, "SECRET_ACCESS_KEY": server.secret_key}
+    kubectl.apply(core_object("Secret", "s3", stringData=access), namespace=namespace)
+    backup = {"stores": [s3_store("offsite", "full-volume", server.endpoint, "s3")], "walArchive": {"store": "offsite"}}
+    cluster = Cluster(kubectl, namespace, "vacuum")
+    cluster.apply(size="1Gi", backup=backup, parameters={"autovacuum_naptime": "10s"})
+    cluster.wait_ready(timeout=240)
+    database = cluster.database()
+    database.execute("CREATE TABLE kept AS SELECT g, md5(g::text) FROM generate_series(1, 27000) g")
+    database.execute("CREATE TABLE big (id int PRIMARY KEY, data text)")
+    instances = [Inside(cluster, name) for name in cluster.instances()]
+    started = [inside.sql("SELECT pg_postmaster_start_time()") for inside in instances]
+
+    load = "INSERT INTO big SELECT g, repeat(md5(g::text), 55) FROM generate_series(1, 900000) g"
+    with pytest.raises(asyncpg.DiskFullError):
+        database.execute(load, timeout=300)
+    for _ in range(9):
+        time.sleep(10)
+        print(condition_of(cluster, "Ready")["reason"], [inside.free() // MB for inside in instances], "MiB free")
+        assert database.value("SELECT length(string_agg(md5, '' ORDER BY md5)) FROM kept") == 27000 * 32
+    database.execute("BEGIN READ WRITE; DROP TABLE big; COMMIT", timeout=30)
+
+    cluster.wait_ready(timeout=120)
+    database.execute("INSERT INTO kept VALUES (0)")
+    assert [inside.sql("SELECT pg_postmaster_start_time()") for inside in instances] == started
