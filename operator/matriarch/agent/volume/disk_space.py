@@ -159,7 +159,7 @@ class DiskSpaceMonitor:
         if (now.state == "full" and before.state != "full") or (now.writes_stopped and not before.writes_stopped):
             await self._events.warn("VolumeFull", f"{name}: {advice}")
         elif before.writes_stopped and not now.writes_stopped:
-            await self._events.info("VolumeHasRoom", f"{name} accepts writes again: its volume has enough free space.")
+            await self._events.info("VolumeHasRoom", f"The volume of {name} has enough free space again.")
 
     async def _hand_over(self) -> None:
         """Switch over to a voter with enough free space. If there is none, writes stay stopped here."""

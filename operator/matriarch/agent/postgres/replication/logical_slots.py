@@ -37,6 +37,7 @@ SELECT slot_name
  WHERE pg_is_in_recovery() AND slot_type = 'logical' AND NOT (failover OR synced OR temporary OR active)
    AND inactive_since < greatest(pg_postmaster_start_time() + '5 s', now() - interval '30 min')
    AND inactive_since < now() - interval '5 s'
+   AND invalidation_reason IS NULL  -- an invalid slot retains nothing
  ORDER BY 1
 """
 
