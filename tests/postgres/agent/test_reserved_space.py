@@ -1,7 +1,6 @@
 """No statement uses up the reserved space. No agent polls here, so PostgreSQL has to protect itself."""
 
 import asyncio
-import os
 import subprocess
 from dataclasses import replace
 
@@ -11,11 +10,10 @@ import pytest
 from matriarch.agent.volume.ballast import Ballast
 from matriarch.decide.instance.disk_space import GB, MB, Space
 from matriarch.postgres.config.preload import SPACE_GUARD, SYNC_WAIT
+from tests.postgres.agent.filling import INSERT, SORT, occupy
 
 SPACE = Space(total_bytes=2 * GB)
-INSERT = "INSERT INTO big SELECT repeat('x', 4000) FROM generate_series(1, {rows})"
 BULK = INSERT.format(rows=100_000)
-SORT = "SELECT count(*) FROM (SELECT repeat('x', 1000) || g FROM generate_series(1, {rows}) g ORDER BY 1) sorted"
 
 
 @pytest.fixture
@@ -39,12 +37,6 @@ async def primary(box):
         for member in box.members:
             member.kill()
         await asyncio.to_thread(subprocess.run, ["umount", "--lazy", volume], check=True)
-
-
-def occupy(member, *, leave):
-    _, free, _ = Ballast(member.paths.volume).measure()
-    with (member.paths.volume / "unrelated").open("ab") as file:
-        os.posix_fallocate(file.fileno(), file.tell(), free - leave)
 
 
 async def assert_usable(member):

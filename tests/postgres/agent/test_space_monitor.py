@@ -12,7 +12,7 @@ from matriarch.agent.volume.ballast import Ballast
 from matriarch.agent.volume.disk_space import DiskSpaceMonitor
 from matriarch.decide.instance.disk_space import MB, Space
 from matriarch.postgres.config.preload import SPACE_GUARD, SYNC_WAIT
-from tests.postgres.agent.test_reserved_space import INSERT, SORT, occupy
+from tests.postgres.agent.filling import INSERT, SORT, occupy
 from tests.postgres.pgbox import eventually
 from tests.unit.support.agent_fakes import FakeInstance
 
