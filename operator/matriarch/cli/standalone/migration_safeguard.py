@@ -17,6 +17,7 @@ from matriarch.backup.postgresql.drill.server import create_folder, remove_folde
 from matriarch.cli.options import StoreOptions
 from matriarch.cli.settings.project import DatabaseChoice, Project
 from matriarch.cli.settings.sources.dotenv import read_values
+from matriarch.cli.standalone.backups.own_folder import folder_for_backup
 from matriarch.cli.standalone.context import StoreAccess
 from matriarch.cli.standalone.migration_backup import back_up
 from matriarch.cli.standalone.transfer import Transfer
@@ -122,7 +123,8 @@ class Safeguard:
             return None
         if not (project.local_store.exists() and access.encrypts and access.keys):
             return None
-        return await self._write(url, access.spec, access.keys)
+        folder = await folder_for_backup(access.spec, access.open_folder, url)
+        return await self._write(url, folder, access.keys)
 
     async def _write(self, url: str, spec: StoreSpec, keys: tuple[Kek, ...]) -> str:
         transfer = Transfer(open_store(spec, self.stop), keys, ProgressTracker(), self.stop)
