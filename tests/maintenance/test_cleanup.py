@@ -17,7 +17,7 @@ from matriarch.maintenance import pace, postgresql_cleanup, sqlite_cleanup
 from tests.insights.health.cli import document
 from tests.maintenance.support import clean_postgresql, clean_sqlite, reported, sql
 
-pytestmark = [pytest.mark.core, pytest.mark.timeout(240)]
+pytestmark = pytest.mark.timeout(240)
 
 PAST = "'2020-01-01 00:00:00+00:00'"
 FUTURE = "'2999-01-01 00:00:00+00:00'"

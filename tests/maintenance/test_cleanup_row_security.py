@@ -10,7 +10,7 @@ from matriarch.maintenance import postgresql_cleanup
 from matriarch.postgres.temporary_login import CLEANUP_LOGIN
 from tests.maintenance.support import COUNT, create_sessions, reported, run, sql, transaction
 
-pytestmark = [pytest.mark.core, pytest.mark.timeout(240)]
+pytestmark = pytest.mark.timeout(240)
 both_ways = pytest.mark.parametrize("in_job", [True, False], ids=["job", "url"])
 
 

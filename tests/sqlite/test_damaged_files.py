@@ -21,8 +21,6 @@ from matriarch.sql.sqlite.integrity import Integrity
 from matriarch.web.backend import Selection
 from tests.sqlite.support import execute
 
-pytestmark = pytest.mark.core
-
 PAGE = 4096
 NOTE = "CREATE TABLE note (id integer PRIMARY KEY, body text)"
 REDEFINE_INDEX = """PRAGMA writable_schema = ON;
