@@ -24,7 +24,7 @@ from matriarch.cli.standalone.transfer import Transfer
 from matriarch.cli.terminal import note, printable
 from matriarch.common.cancellation import StopFlag
 from matriarch.common.database_url import is_sqlite_url, require_file, sqlite_path
-from matriarch.common.errors import MatriarchError, Refused
+from matriarch.common.errors import MatriarchError, Refused, Unavailable
 from matriarch.common.progress import ProgressTracker
 from matriarch.jobs.spec import BackupTask
 from matriarch.migrations.database import open_database
@@ -70,7 +70,7 @@ class Safeguard:
         backups: list[_SafetyBackup] = []
         try:
             for database in map(DatabaseChoice, self.urls):
-                if columns := await _read_columns(database):
+                if columns := await _read_columns(database, before_backup=True):
                     backups.append(await self._back_up(database, columns))
                     note(printable(f"backed up {database.address} first, as {backups[-1].name}"))
             try:
@@ -147,14 +147,21 @@ def databases_at_risk(command: LocalCommand) -> list[str]:
     return urls
 
 
-async def _read_columns(database: DatabaseChoice) -> Columns | None:
+async def _read_columns(database: DatabaseChoice, *, before_backup: bool = False) -> Columns | None:
     """Return None if the database is out of reach, as production is from a pull request's job."""
+    is_connected = False
     try:
         if is_sqlite_url(database.url):
             require_file(sqlite_path(database.url))
         async with asyncio.timeout(_READ_TIMEOUT), open_database(database.url) as opened:
+            is_connected = True
             tables = await opened.read_tables()
-    except (MatriarchError, TimeoutError):
+    except (MatriarchError, TimeoutError) as error:
+        if before_backup and is_connected and isinstance(error, TimeoutError):
+            raise Unavailable(
+                f"{database.address} did not list its tables within {_READ_TIMEOUT} s, so it was not backed up and "
+                "the command did not run. Try again, or check without a backup with --no-backup."
+            ) from None
         note(printable(f"cannot read {database.address}, so the check continues without it"))
         return None
     return frozenset((table.label, column.name) for table in tables for column in table.columns)
