@@ -160,6 +160,7 @@ def test_missing_segment_is_an_open_gap_until_a_later_backup_exists(
     place: Path, store: StoreSpec, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(wal_gaps, "SETTLED", timedelta(minutes=-1))
+    monkeypatch.setattr(wal_gaps, "OVERDUE", timedelta(minutes=-1))
     _, archiver, backups = fill_store(place, store)
     repository = archiver.store
 
