@@ -308,11 +308,13 @@ def sweep(store: Store, lacks: Callable[[Catalog], bool] | None = None) -> list[
         if dead(_backup_of(upload.key), age) or (upload.key.startswith(RECORDS) and age > STALE_AFTER):
             store.discard(upload)
             gone.append(f"upload of {upload.key}")
+    leftovers = []
     for entry in objects:
         owner = _backup_of(entry.key)
         if owner is not None and not _is_referenced(named, entry.key) and dead(owner, now - entry.modified):
-            store.delete(entry.key)
-            gone.append(entry.key)
+            leftovers.append(entry.key)
+    delete_all(store, leftovers)
+    gone += leftovers
     for backup_id, age in markers.items():
         if age > STALE_AFTER or backup_id in complete:
             store.delete(marker_key(backup_id))

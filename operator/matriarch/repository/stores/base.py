@@ -12,10 +12,12 @@ Failures raise Refused, Unavailable or Corrupt with a `Reason`. Keys are relativ
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from abc import ABC, abstractmethod
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import AbstractContextManager
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
+from itertools import islice
 from typing import Protocol
 
 from matriarch.common.errors import Refused
@@ -25,6 +27,7 @@ from matriarch.common.workers import map_ahead
 PART_OF_MANY = 5 << 20  # bytes; S3's minimum part size, used when several objects are written at once
 MAX_GET_BYTES = 64 << 20  # bytes; the limit for `get`, larger than any manifest
 PARALLEL_REQUESTS = 16  # for many small objects; every store has at least as many connections
+DELETE_BATCH = 1000  # keys; the most that S3 accepts in one request
 CLOCK_WARNED, CLOCK_REFUSED = timedelta(minutes=5), timedelta(minutes=15)  # S3 rejects a larger skew
 
 
@@ -119,6 +122,14 @@ class Store(Protocol):
         """Return the store's time, against which the age of entries is measured."""
 
 
+class BatchDeleter(ABC):
+    """A store that can delete many objects with one request."""
+
+    @abstractmethod
+    def delete_batch(self, keys: Sequence[str]) -> Sequence[str]:
+        """Try to delete up to DELETE_BATCH objects, and return the keys whose deletion was not confirmed."""
+
+
 def clock_warnings(store: Store) -> list[str]:
     """Return a warning if the local clock, which dates backups, differs from the store's.
 
@@ -136,9 +147,12 @@ def clock_warnings(store: Store) -> list[str]:
 
 
 def delete_all(store: Store, keys: Iterable[str]) -> None:
-    """Delete objects in parallel, roughly in the given order."""
-    for _ in map_ahead(store.delete, keys, PARALLEL_REQUESTS):
-        pass
+    """Delete objects in batches, or else in parallel, roughly in the given order."""
+    remaining = iter(keys)
+    while batch := list(islice(remaining, DELETE_BATCH)):
+        unconfirmed = store.delete_batch(batch) if isinstance(store, BatchDeleter) else batch
+        for _ in map_ahead(store.delete, unconfirmed, PARALLEL_REQUESTS):
+            pass
 
 
 def read_head(store: Store, key: str, size: int) -> bytes:

@@ -13,7 +13,7 @@ import os
 import secrets
 import time
 from collections import deque
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import suppress
 from datetime import UTC, datetime, timedelta
@@ -25,7 +25,14 @@ from matriarch.common.errors import Corrupt, MatriarchError, Refused
 from matriarch.common.reasons import Reason
 from matriarch.repository.spec import S3Store
 from matriarch.repository.stores import s3_listing
-from matriarch.repository.stores.base import MAX_GET_BYTES, Entry, ObjectExists, UnfinishedUpload, is_stray
+from matriarch.repository.stores.base import (
+    MAX_GET_BYTES,
+    BatchDeleter,
+    Entry,
+    ObjectExists,
+    UnfinishedUpload,
+    is_stray,
+)
 from matriarch.repository.stores.credentials import read_secret
 from matriarch.repository.stores.errors import object_missing, object_replaced, object_too_large
 from matriarch.repository.stores.remote import PIECE, UPLOAD_MARK, RemoteStore
@@ -53,11 +60,12 @@ IN_FLIGHT = 2  # parts being sent while the next one fills
 READ_TIMEOUT = 60.0  # seconds without response data before a request counts as lost
 
 
-class S3(RemoteStore[S3Store, "S3Client"]):
+class S3(RemoteStore[S3Store, "S3Client"], BatchDeleter):
     """Implements `base.Store`."""
 
     CONNECTIONS = 9 * IN_FLIGHT  # enough for eight concurrent uploads, plus some spare
     SETTLED = (ObjectExists, Corrupt)
+    _has_delete_objects = True
 
     @property
     def address(self) -> str:
@@ -202,6 +210,19 @@ class S3(RemoteStore[S3Store, "S3Client"]):
     def delete(self, key: str) -> None:
         self.call(lambda: self.client.delete_object(**self.locate(key)))
 
+    def delete_batch(self, keys: Sequence[str]) -> Sequence[str]:
+        self._stop.check()
+        if not self._has_delete_objects:
+            return keys
+        request: Any = {"Objects": [{"Key": self._prefix + key} for key in keys]}
+        try:
+            answer = self.client.delete_objects(Bucket=self._spec.bucket, Delete=request)
+        except Exception:  # noqa: BLE001 - servers reject it in many ways; `delete` retries or explains a real fault
+            self._has_delete_objects = False
+            return keys
+        deleted = {found.get("Key") for found in answer.get("Deleted", ())}
+        return [key for key in keys if self._prefix + key not in deleted]
+
     def unfinished(self) -> Iterator[UnfinishedUpload]:
         for page in self._pages("list_multipart_uploads", "", "KeyMarker", "UploadIdMarker"):
             for found in page.get("Uploads", ()):
@@ -256,6 +277,13 @@ class S3(RemoteStore[S3Store, "S3Client"]):
         return any(found["Key"] == self._prefix + key for found in page.get("Contents", ()))
 
 
+def _use_content_md5(request: Any, **_: object) -> None:
+    """Replace the CRC32 that botocore sends with DeleteObjects, which many servers do not accept."""
+    for name in ("x-amz-checksum-crc32", "x-amz-sdk-checksum-algorithm", "Content-MD5"):
+        del request.headers[name]
+    request.headers["Content-MD5"] = md5(request.body)
+
+
 def _client(spec: S3Store, connections: int) -> S3Client:
     import boto3
     import botocore.session
@@ -294,6 +322,7 @@ def _client(spec: S3Store, connections: int) -> S3Client:
     # Register before the session adds its own handlers, because the first of those parses the whole response.
     hooks = HierarchicalEmitter()
     hooks.register_first(s3_listing.EVENT, s3_listing.before_parse)
+    hooks.register("before-sign.s3.DeleteObjects", _use_content_md5)
     chain = botocore.session.Session(event_hooks=hooks)
     # Without keys, botocore looks up a role. A timeout counts as having none and fails the Job permanently.
     chain.set_config_variable("metadata_service_num_attempts", 3)

@@ -12,7 +12,7 @@ from botocore.auth import SIGNED_HEADERS_BLACKLIST
 from matriarch.common.errors import Refused
 from matriarch.repository import ownership
 from matriarch.repository.spec import ServerSideEncryption
-from matriarch.repository.stores.base import PART_OF_MANY
+from matriarch.repository.stores.base import PART_OF_MANY, delete_all
 from matriarch.repository.stores.s3 import S3
 from tests.postgres.backup import faultproxy
 from tests.postgres.backup.bed import s3, s3_spec
@@ -145,3 +145,52 @@ def test_a_bucket_that_requires_kms_takes_objects_only_with_the_setting(s3server
         store.put("small", b"x")
         upload(store, "big")
         assert (store.get("small"), store.get("big")) == (b"x", TWO_PARTS)
+
+
+class DeletesWithMd5Only(FaultProxy):
+    def _pass_on(self, request):
+        if header(request, "x-amz-checksum-crc32") or not header(request, "content-md5"):
+            return error_response("400 Bad Request", "MissingContentMD5")
+        return super()._pass_on(request)
+
+
+class LacksDeleteObjects(FaultProxy):
+    def _pass_on(self, request):
+        if request.startswith(b"POST"):
+            return error_response("501 Not Implemented", "NotImplemented")
+        return super()._pass_on(request)
+
+
+class FailsEachKey(FaultProxy):
+    def _pass_on(self, request):
+        if not request.startswith(b"POST"):
+            return super()._pass_on(request)
+        keys = re.findall(rb"<Key>.*?</Key>", request)
+        errors = b"".join(b"<Error>%s<Code>InternalError</Code></Error>" % key for key in keys)
+        body = b"<DeleteResult>%s</DeleteResult>" % errors
+        return b"HTTP/1.1 200 OK\r\nConnection: close\r\nContent-Length: %d\r\n\r\n%s" % (len(body), body)
+
+
+@pytest.mark.parametrize(
+    ("server", "batches", "singles"),
+    [(FaultProxy, 3, 0), (DeletesWithMd5Only, 3, 0), (LacksDeleteObjects, 1, 25), (FailsEachKey, 3, 25)],
+)
+def test_deletions_are_batched_where_the_server_can(s3server, tmp_path, monkeypatch, server, batches, singles):
+    monkeypatch.setattr("matriarch.repository.stores.base.DELETE_BATCH", 10)
+    direct = s3(s3server, "backups", tmp_path / "credentials", prefix=tmp_path.name)
+    keys = [f"wal/{number}<&>" for number in range(25)]
+    for key in [*keys, "wal/kept"]:
+        direct.put(key, b"x")
+    with faultproxy.before(s3server, server) as proxy:
+        delete_all(s3(proxy.server, "backups", tmp_path / "credentials", prefix=tmp_path.name), keys)
+        methods = [request.method for request in proxy.seen]
+    assert (methods.count("POST"), methods.count("DELETE")) == (batches, singles)
+    assert [entry.key for entry in direct.list("")] == ["wal/kept"]
+
+
+def test_a_denied_batch_is_reported(s3server, tmp_path):
+    with faultproxy.before(s3server) as proxy:
+        proxy.inject(1, Fault.DENIED, persistent=True)
+        with pytest.raises(Refused) as error:
+            delete_all(s3(proxy.server, "backups", tmp_path / "credentials", prefix=tmp_path.name), ["a", "b"])
+    assert error.value.reason == "CredentialsRefused"
