@@ -16,13 +16,12 @@ from __future__ import annotations
 import argparse
 import json
 import sys
-import threading
 import time
-from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager
+from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Any
 
+from bench.common.background import repeating
 from bench.common.commandline import Ended, place, positive
 from bench.common.contenders import kubernetes, machine, revision
 from bench.common.load import Load
@@ -79,22 +78,6 @@ class Recorder:
                 say(f"cannot sample {probe.__name__}: {error!r}")
         self.samples.append(Sample(minute, values))
         self.append({"minute": minute, "values": values, "errors": errors})
-
-
-@contextmanager
-def repeating(action: Callable[[], None], seconds: float) -> Iterator[None]:
-    def repeat() -> None:
-        while not stop.wait(seconds - time.monotonic() % seconds):
-            action()
-
-    stop = threading.Event()
-    thread = threading.Thread(target=repeat, daemon=True)
-    thread.start()
-    try:
-        yield
-    finally:
-        stop.set()
-        thread.join(60)
 
 
 def soak(workload: Workload, probes: Probes, recorder: Recorder, minutes: int, results: dict[str, Any]) -> None:
