@@ -91,6 +91,10 @@ class MigrationBackup(Model):
 
     store: StoreName | None = None
     """A store in the cluster's `spec.backup.stores`. Defaults to the first."""
+    method: Literal["logical", "physical"] | None = None
+    """`logical` (default) dumps all rows. `physical` copies the pages that changed since the last physical backup, and
+    suits large databases. Its rollback restores the whole cluster.
+    """
     enabled: bool | None = None
     """Set to false to deploy without a backup, as in development. Defaults to true."""
 
@@ -190,6 +194,11 @@ class MigrationSpec(Model):
     def backs_up(self) -> bool:
         return self.backup is None or self.backup.enabled is not False
 
+    @property
+    def backup_method(self) -> str | None:
+        """The method that the spec asks for, if it takes a backup."""
+        return self.backup.method if self.backup is not None and self.backs_up else None
+
 
 class MigrationHistory(Model):
     """The database's history compared with the source. Long lists are cut; the Job's log has them in full."""
@@ -257,6 +266,8 @@ class MigrationRun(Model):
     """The value of the annotation `matriarch.dev/resolve` that this run carries out."""
     selector: Annotated[dict[str, str], Field(max_length=16)] | None = None
     """The labels of the application that this run stops."""
+    early_backups: int | None = None
+    """The number of physical backups that the run has begun before it stops the application."""
     may_restore: bool | None = None
     """A failed deploy is followed by a Restore. Cleared if the application is started early."""
     restored: bool | None = None
@@ -273,7 +284,7 @@ class MigrationStatus(Status):
     job: str | None = None
     """The newest Job. Its log has the full report."""
     backup: str | None = None
-    """The Backup taken before the deploy."""
+    """The Backup taken before the deploy, and after the application stopped."""
     restore: str | None = None
     """The Restore that followed a failed deploy."""
     source_digest: str | None = None

@@ -60,6 +60,7 @@ class Reason(enum.StrEnum):
     TARGET_NOT_REACHED = "TargetNotReached"  # all archived WAL was replayed without reaching the recovery target
     CANNOT_UNDO = "CannotUndo"  # undo does not support the transaction, or the schema has changed since
     NEEDED_BY_INCREMENT = "NeededByIncrement"  # an incremental backup depends on the backup to be deleted
+    FULL_BACKUP_NEEDED = "FullBackupNeeded"  # only an incremental backup is allowed, and it has no usable parent
     EXTENSION_MISSING = "ExtensionMissing"  # the new major version lacks an extension that a database has
     NOT_UPGRADABLE = "NotUpgradable"  # an upgrade would lose an object, such as a logical slot
     UPGRADE_FAILED = "UpgradeFailed"  # pg_upgrade or a step around it failed; the old data is unchanged

@@ -88,6 +88,7 @@ class BackupTask:
     method: Literal["logical", "physical"] = "logical"
     pgdata: str | None = None  # physical only: the mount path of the first host's data directory
     max_increments: int | None = None  # physical only: incremental backups per chain; None takes a full backup
+    incremental_only: bool = field(default=False, metadata=LEFT_OUT)  # fail instead of taking a full backup
     databases: tuple[str, ...] = ()  # empty: every database, but `postgres` only if it has users' tables
     form: Literal["plain", "directory"] = field(default="plain", metadata=LEFT_OUT)  # logical only: one object or many
     jobs: int = field(default=2, metadata=LEFT_OUT)  # directory format only: parallel sessions that read rows

@@ -12,6 +12,8 @@ RESTORE = "matriarch.dev/restore"
 """The annotation on a safety Backup that holds the name of its Restore."""
 MIGRATION = "matriarch.dev/migration"
 """The annotation on the Backup before a deploy that holds the name of its Migration."""
+INCREMENTAL_ONLY = "matriarch.dev/incremental-only"
+"""The annotation on a Backup that fails instead of falling back to a full backup."""
 
 
 def backup_resource(

@@ -109,6 +109,7 @@ async def _back_up_files(job: Job, task: BackupTask) -> OpenedManifest:
             chosen=chosen,
             encryption=task.encryption,
             max_increments=task.max_increments,
+            incremental_only=task.incremental_only,
             primary_only=spec.server.prefer == "primary-only",
             cluster=spec.cluster,
             resource=task.resource,

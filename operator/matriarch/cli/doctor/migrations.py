@@ -6,6 +6,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 
 from matriarch.cli.doctor.check import Check, Problem, listed, or_pass
+from matriarch.decide.migration.advice import physical_rollback
 
 
 @dataclass(frozen=True, slots=True)
@@ -31,6 +32,7 @@ class MigrationFacts:
     job: str | None = None
     history: MigrationHistory | None = None
     backup: str | None = None  # the one to roll back to
+    backup_is_physical: bool = False
     backup_defect: str | None = None  # why that backup is no way back
     backup_unchecked: str = ""  # why its state is unknown
     backups_known: bool = True
@@ -99,7 +101,8 @@ def _rollback_check(facts: MigrationFacts) -> Check:
         detail = f"This role cannot return to {facts.backup}, because {facts.restore_obstacle}."
         return Check("rollback", "warn", detail, "See docs/local/postgresql.md, or use the provider's backups.")
     if facts.backup is not None:
-        return Check("rollback", "pass", f"`matriarch restore` can return to {facts.backup}.")
+        scope = f" {physical_rollback(facts.backup)}" if facts.backup_is_physical else ""
+        return Check("rollback", "pass", f"`matriarch restore` can return to {facts.backup}.{scope}")
     destructive = facts.history.destructive if facts.history else ()
     risk = f" These pending migrations may destroy data: {listed(destructive)}." if destructive else ""
     if facts.backups_known:

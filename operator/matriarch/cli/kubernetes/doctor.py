@@ -150,7 +150,8 @@ async def _with_backup_state(kube: Kube, namespace: str, facts: MigrationFacts) 
     if backup is None:
         return replace(facts, backup_unchecked="Its Backup resource no longer exists.")
     defect = backup_defect(backup)
-    return replace(facts, backup_defect=defect.message if defect else None)
+    is_physical = backup["spec"].get("method") == "physical"
+    return replace(facts, backup_defect=defect.message if defect else None, backup_is_physical=is_physical)
 
 
 def _rollback_backup(cluster: Object, migration: Object) -> str | None:

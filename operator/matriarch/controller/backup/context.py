@@ -21,11 +21,12 @@ from matriarch.controller.env import Env
 from matriarch.controller.jobs.lifecycle import create_if_absent
 from matriarch.controller.major_upgrade.data_version import with_reported_version
 from matriarch.decide.jobs import Phase
+from matriarch.decide.migration.backups import rollback_backups
 from matriarch.decide.objects import labels_of, parse_time, status_of
 from matriarch.decide.restore.live import is_live
 from matriarch.kube.client import Object
 from matriarch.kube.errors import Forbidden, Invalid
-from matriarch.kube.listing import backups_of
+from matriarch.kube.listing import backups_of, list_if_installed
 from matriarch.repository import names, records
 from matriarch.resources.jobs.job import labels
 
@@ -54,7 +55,10 @@ class BackupContext:
     proven: tuple[str, ...]
     """The ids of this cluster's backups that a Restore or a drill has restored successfully."""
     read: tuple[str, ...] = ()
-    """The ids, or Backup names, of the backups that unfinished Restores read, whatever their target cluster."""
+    """The ids, or Backup names, of the backups that unfinished Restores read, whatever their target cluster.
+
+    The physical backups to which Migrations would roll back are included.
+    """
     choosing: str = ""
     """The name of a Restore that has not yet determined which backup it reads."""
     has_live_restore: bool = False
@@ -115,6 +119,7 @@ async def gather(namespace: str, name: str, env: Env) -> BackupContext:
     ours = tuple(sorted(await backups_of(env.kube, namespace, name), key=creation_order))
     restores = await env.kube.list("Restore", namespace)
     schedules = await env.kube.list("BackupSchedule", namespace)
+    migrations = [m for m in await list_if_installed(env.kube, "Migration", namespace) if m["spec"]["cluster"] == name]
     return BackupContext(
         namespace=namespace,
         name=name,
@@ -129,7 +134,7 @@ async def gather(namespace: str, name: str, env: Env) -> BackupContext:
         ),
         schedules=tuple(s for s in schedules if s["spec"]["cluster"] == name),
         proven=tuple(sorted(records.verified_backup_ids(ours, restores, schedules))),
-        read=being_read(ours, restores),
+        read=(*being_read(ours, restores), *rollback_backups(migrations, ours)),
         choosing=next((r["metadata"]["name"] for r in restores if is_choosing(r, now)), ""),
     )
 

@@ -16,7 +16,7 @@ from matriarch.jobs import spec as job_spec
 from matriarch.kube.client import Object
 from matriarch.postgres.server_spec import Prefer, ServerSpec
 from matriarch.resources import names
-from matriarch.resources.backup import MIGRATION, RESTORE, SCHEDULE_LABEL, SCHEDULED_FOR
+from matriarch.resources.backup import INCREMENTAL_ONLY, MIGRATION, RESTORE, SCHEDULE_LABEL, SCHEDULED_FOR
 from matriarch.resources.jobs.job import PGDATA, JobTemplate, logical_memory
 
 
@@ -47,6 +47,7 @@ def backup_job(
         form=backup["spec"].get("format") or "plain",
         jobs=backup["spec"].get("jobs") or 2,
         max_increments=increments(backup["spec"]) if may_increment else None,
+        incremental_only=INCREMENTAL_ONLY in (metadata.get("annotations") or {}),
         compression=status.get("compression") != "none",
         encryption=place.key is not None,
         scheduled_for=(metadata.get("annotations") or {}).get(SCHEDULED_FOR),

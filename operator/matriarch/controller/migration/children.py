@@ -12,15 +12,16 @@ from matriarch.controller.backup import store
 from matriarch.controller.backup.context import BackupContext
 from matriarch.controller.env import Env
 from matriarch.controller.jobs.template import job_template, memory_limit
-from matriarch.controller.migration.gather import child_name
+from matriarch.controller.migration.gather import backup_name, child_name
 from matriarch.controller.schedule.drill_job import temporary_copy
+from matriarch.decide.migration.backups import max_increments, must_be_incremental
 from matriarch.decide.migration.facts import MigrationStep, Run
 from matriarch.decide.objects import child_metadata
 from matriarch.jobs.migration_spec import MigrateTask, MigrationOptions, RehearseTask
 from matriarch.jobs.topology_spec import Topology
 from matriarch.kube.client import Object
 from matriarch.resources import names, sqlite
-from matriarch.resources.backup import MIGRATION, backup_resource
+from matriarch.resources.backup import INCREMENTAL_ONLY, MIGRATION, backup_resource
 from matriarch.resources.jobs.drill_job import FOLDER, drill_job
 from matriarch.resources.jobs.job import DEADLINE, job
 from matriarch.resources.jobs.migration_job import MigrationJobTemplate, ToolLogin, migration_job
@@ -66,7 +67,7 @@ def step_job(
 
 def _rehearsal_job(env: Env, found: Object, migration: Migration, run: Run, cluster: BackupContext) -> Object:
     """Return a drill's Job, which can read the store and has no access to the cluster."""
-    name = child_name(migration, run)
+    name = backup_name(migration, run)
     backup = next((Backup.model_validate(b) for b in cluster.backups if b["metadata"]["name"] == name), None)
     location = store.location_of(backup) if backup is not None else None
     if backup is None or location is None or cluster.defaults is None:
@@ -106,11 +107,20 @@ def _options(migration: Migration, *, pinned: bool) -> MigrationOptions:
 
 
 def backup_manifest(migration: Migration, run: Run) -> Object:
-    """Return the Backup before the deploy. It has no owner, so it outlives the Migration."""
+    """Return the Backup of the run's current step. It has no owner, so it outlives the Migration."""
     metadata = migration.metadata
     settings = migration.spec.backup
-    spec = {"cluster": migration.spec.cluster, "target": "primary", "store": settings.store if settings else None}
-    return backup_resource(metadata.namespace, child_name(migration, run), spec, {MIGRATION: metadata.name})
+    spec: Object = {
+        "cluster": migration.spec.cluster,
+        "target": "primary",
+        "store": settings.store if settings else None,
+    }
+    annotations = {MIGRATION: metadata.name}
+    if migration.spec.backup_method == "physical":
+        spec |= {"method": "physical", "incremental": {"maxIncrements": max_increments(run)}}
+    if must_be_incremental(run):
+        annotations[INCREMENTAL_ONLY] = "true"
+    return backup_resource(metadata.namespace, backup_name(migration, run), spec, annotations)
 
 
 def restore_manifest(migration: Migration, run: Run) -> Object:

@@ -28,6 +28,7 @@ from matriarch.decide.migration.revision import current_revision
 from matriarch.decide.objects import condition_of, has_ended, is_owned_by, parse_time, status_of
 from matriarch.decide.operations.holder import ALL, HIBERNATION, MIGRATION, RESTORE, Operation, find_holder, waiting_for
 from matriarch.decide.operations.resources import operations_of
+from matriarch.decide.sqlite.backup import unsupported_option
 from matriarch.decide.verdict import Readiness, Verdict
 from matriarch.jobs.migration_spec import MigrationResult
 from matriarch.kube.client import Object
@@ -47,6 +48,12 @@ class Gathered:
 def child_name(migration: Migration, run: Run, purpose: str = "migrate") -> str:
     """Return the name of the run's Backup or Restore or, with a step as the purpose, of that step's Job."""
     return job_name(migration.spec.cluster, purpose.lower(), migration.metadata.uid[:6], run.number)
+
+
+def backup_name(migration: Migration, run: Run) -> str:
+    """Return the name of the run's current Backup."""
+    name = child_name(migration, run)
+    return f"{name}-{run.early_backups}" if run.is_preparing else name
 
 
 async def gather(migration: Migration, env: Env) -> Gathered:
@@ -71,6 +78,7 @@ async def gather(migration: Migration, env: Env) -> Gathered:
         name=metadata.name,
         run=run,
         backs_up=spec.backs_up,
+        physical=spec.backup_method == "physical",
         rehearses=bool(spec.rehearse),
         restores=spec.on_failure == "restore",
         own_tool=spec.tool == "command",
@@ -87,13 +95,13 @@ async def gather(migration: Migration, env: Env) -> Gathered:
     )
     if run is None or run.step is None:
         return Gathered(facts, cluster, ABSENT, None)
-    name = child_name(migration, run)
+    backup = backup_name(migration, run)
     selector = run.selector or facts.selector
     facts = replace(
         facts,
         workloads=await read_workloads(env, metadata.namespace, selector, ends=True) if selector else (),
-        backup=backup_outcome(name, cluster.backup_named(name)),
-        restore=_child(name, cluster.restores),
+        backup=backup_outcome(backup, cluster.backup_named(backup)),
+        restore=_child(child_name(migration, run), cluster.restores),
     )
     if run.step not in JOB_STEPS:
         return Gathered(facts, cluster, ABSENT, None)
@@ -157,6 +165,8 @@ def _obstacle(
     if cluster.cluster is None:
         return Verdict.working("MissingCluster", f"There is no DatabaseCluster {name} in this namespace.")
     if (refused := topology.unsupported(migration, cluster)) is not None:
+        return refused
+    if cluster.is_sqlite and (refused := unsupported_option(spec.backup_method, None)) is not None:
         return refused
     if spec.source.config_map is not None and config_map is None:
         message = f"There is no ConfigMap {spec.source.config_map.name} in this namespace."

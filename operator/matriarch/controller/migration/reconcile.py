@@ -20,7 +20,7 @@ from matriarch.controller.restore import application
 from matriarch.controller.writes import apply_status, record_verdict
 from matriarch.decide.migration.advice import RESOLVE
 from matriarch.decide.migration.facts import Action, MigrationFacts, MigrationPlan, MigrationStep
-from matriarch.decide.migration.plan import plan_migration
+from matriarch.decide.migration.plan import asks_for_turn, plan_migration
 from matriarch.decide.objects import status_of
 from matriarch.decide.verdict import Readiness
 from matriarch.kube.client import Object
@@ -47,7 +47,7 @@ async def reconcile_migration(key: Key, env: Env) -> float | None:
     if run is not None and run.step is MigrationStep.REHEARSE:
         file = status_of(gathered.cluster.backup_named(gathered.facts.backup.name)).get("backupName")
         await record_attempt(env, key.namespace, file, gathered.job.report, "A rehearsal")
-    may_wait = run is not None and run.step in (MigrationStep.CHECK, MigrationStep.DEPLOY) and not gathered.job.active
+    may_wait = run is not None and asks_for_turn(run) and not gathered.job.active
     async with admission(env, key.namespace, migration.spec.cluster, needed=may_wait) as operations:
         gathered = replace(gathered, facts=replace(gathered.facts, other_operation=busy, operations=operations))
         plan = plan_migration(gathered.facts)

@@ -71,7 +71,7 @@ def _step_results(facts: MigrationFacts, run: Run, report: MigrationResult | Non
     fields: Object = {}
     if facts.job is not None:
         fields["job"] = facts.job.name
-    if facts.backup.phase is not None:
+    if facts.backup.phase is not None and not run.is_preparing:
         fields["backup"] = facts.backup.name
     if facts.restore.phase is not None:
         fields["restore"] = facts.restore.name

@@ -21,6 +21,7 @@ def unsupported(migration: Migration, cluster: BackupContext) -> Verdict | None:
     spec = migration.spec
     used = {
         "tool: command": spec.tool == "command",
+        "backup.method: logical": spec.backup_method == "logical",
         "rehearse": spec.rehearse,
         "onFailure: restore": spec.on_failure == "restore",
     }

@@ -37,7 +37,7 @@ from matriarch.decide.verdict import Readiness, Verdict
 from matriarch.kube.client import Object
 from matriarch.repository.names import BackupName, new_id
 from matriarch.resources import names
-from matriarch.resources.backup import MIGRATION, SCHEDULE_LABEL, SCHEDULED_FOR, backup_resource
+from matriarch.resources.backup import INCREMENTAL_ONLY, MIGRATION, SCHEDULE_LABEL, SCHEDULED_FOR, backup_resource
 from matriarch.resources.members import members
 
 POLL = 3.0  # seconds; the members' Backups are not watched
@@ -140,7 +140,8 @@ async def _back_up_members(backup: Object, status: Object, context: BackupContex
 def _member_backup(backup: Object, member: Mapping[str, Any]) -> Object:
     """A scheduled one has the name that the member's own schedule gives it, so that it is taken only once."""
     own = backup["metadata"]
-    annotations = {k: v for k, v in (own.get("annotations") or {}).items() if k in (MIGRATION, SCHEDULED_FOR)}
+    inherited = (MIGRATION, INCREMENTAL_ONLY, SCHEDULED_FOR)
+    annotations = {k: v for k, v in (own.get("annotations") or {}).items() if k in inherited}
     spec = {**backup["spec"], "cluster": member["cluster"], "method": "physical"}
     schedule = f"{parent}-{member['name']}" if (parent := labels_of(backup).get(SCHEDULE_LABEL)) else None
     scheduled = parse_time(annotations.get(SCHEDULED_FOR))

@@ -13,7 +13,7 @@ from typing import Any, TypeVar
 from matriarch.common.reasons import Reason
 from matriarch.decide.backup.failed_checks import is_transient
 from matriarch.decide.jobs import Phase
-from matriarch.decide.objects import status_of
+from matriarch.decide.objects import parse_time, status_of
 from matriarch.decide.operations.states import WITHOUT_POD
 
 B = TypeVar("B", bound=Mapping[str, Any])
@@ -51,6 +51,9 @@ class BackupOutcome:
     waiting: str = ""  # why it is not running; empty while it runs
     progress_at: datetime | None = None
     databases: int = 1
+    started_at: datetime | None = None
+    is_physical: bool = False
+    is_incremental: bool = False
 
 
 def backup_defect(backup: Mapping[str, Any]) -> BackupDefect | None:
@@ -120,4 +123,7 @@ def backup_outcome(name: str, backup: Mapping[str, Any] | None) -> BackupOutcome
         waiting=(ready.get("message") or "It has not started.") if is_idle else "",
         progress_at=datetime.fromisoformat(progress_at) if progress_at else None,
         databases=status.get("databases") or 1,
+        started_at=parse_time(status.get("startedAt")),
+        is_physical=(backup.get("spec") or {}).get("method") == "physical",
+        is_incremental=(status.get("physical") or {}).get("type") == "incremental",
     )

@@ -35,6 +35,10 @@ def for_kubernetes(message: str) -> str:
     return message
 
 
+def physical_rollback(backup: str) -> str:
+    return f"Backup {backup} is physical, so a rollback to it restores the whole cluster, with all its databases."
+
+
 def with_next_step(message: str, failed_migration: str | None) -> str:
     """Complete a failure's message. `failed_migration` is one that the history records as failed."""
     message = for_kubernetes(message)

@@ -14,9 +14,13 @@ from matriarch.decide.verdict import Verdict
 
 
 class MigrationStep(StrEnum):
-    """The steps of a run, in order. A run skips those that it does not need."""
+    """The steps of a run, in order. A run skips those that it does not need. A rehearsal follows the first backup."""
 
     CHECK = "Check"
+    BASE_BACKUP = "BaseBackup"
+    """Takes a physical backup while the application runs. It is the only one of its run that may be full."""
+    CATCH_UP = "CatchUp"
+    """Takes incremental backups while the application runs, until one is recent."""
     STOP_APPLICATION = "StopApplication"
     BACKUP = "Backup"
     REHEARSE = "Rehearse"
@@ -50,9 +54,15 @@ class Run:
     check_only: bool = False
     resolve: str | None = None
     selector: dict[str, str] | None = None
+    early_backups: int | None = None
     may_restore: bool = False
     restored: bool = False
     error: Failure | None = None
+
+    @property
+    def is_preparing(self) -> bool:
+        """Whether the current backup is one of those before the application stops."""
+        return self.early_backups is not None and self.selector is None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -76,6 +86,7 @@ class MigrationFacts:
     run: Run | None = None
 
     backs_up: bool = True
+    physical: bool = False
     rehearses: bool = False
     restores: bool = False
     own_tool: bool = False

@@ -4,6 +4,8 @@ A run checks the history, stops the application if asked, takes a backup, rehear
 deploy leaves the database unchanged, so a newer revision can cut it short. Once the deploy's Job exists, the run is
 finished first. Each step is recorded in the status before anything is done for it, so a restarted controller continues
 where the previous one stopped.
+
+With a physical backup, the work that grows with the database comes before the application stops; see `backups.py`.
 """
 
 from __future__ import annotations
@@ -12,7 +14,8 @@ from dataclasses import replace
 from datetime import timedelta
 
 from matriarch.decide.jobs import Phase, why_failed
-from matriarch.decide.migration.advice import with_next_step
+from matriarch.decide.migration.advice import physical_rollback, with_next_step
+from matriarch.decide.migration.backups import needs_catch_up
 from matriarch.decide.migration.facts import Action, Failure, MigrationFacts, MigrationPlan, MigrationStep, Run
 from matriarch.decide.operations.holder import BACKUP, MIGRATION, Operation, find_holder, waiting_for
 from matriarch.decide.restore.application import APPLICATION_WITHIN
@@ -24,9 +27,18 @@ INTERRUPTED = "DeployInterrupted"
 """The deploy's Job ended without a result, so only the database can tell what was applied."""
 
 _UNCHANGED = "No migration was applied."
-_READ_ONLY_STEPS = (MigrationStep.CHECK, MigrationStep.STOP_APPLICATION, MigrationStep.BACKUP, MigrationStep.REHEARSE)
+_READ_ONLY_STEPS = (
+    MigrationStep.CHECK,
+    MigrationStep.BASE_BACKUP,
+    MigrationStep.CATCH_UP,
+    MigrationStep.STOP_APPLICATION,
+    MigrationStep.BACKUP,
+    MigrationStep.REHEARSE,
+)
 _PROGRESS = {
     MigrationStep.CHECK: ("Checking", "Comparing the migrations with the database."),
+    MigrationStep.BASE_BACKUP: ("BackingUp", "Backing up the cluster while the application runs."),
+    MigrationStep.CATCH_UP: ("BackingUp", "Backing up the latest changes while the application runs."),
     MigrationStep.STOP_APPLICATION: ("StoppingApplication", "Stopping the application."),
     MigrationStep.BACKUP: ("BackingUp", "Backing up the database."),
     MigrationStep.REHEARSE: ("Rehearsing", "Running the migrations on a restored copy."),
@@ -51,7 +63,7 @@ def plan_migration(facts: MigrationFacts) -> MigrationPlan:
             return _check(facts, run)
         case MigrationStep.STOP_APPLICATION:
             return _stop_application(facts, run)
-        case MigrationStep.BACKUP:
+        case MigrationStep.BASE_BACKUP | MigrationStep.CATCH_UP | MigrationStep.BACKUP:
             return _backup(facts, run)
         case MigrationStep.REHEARSE:
             return _rehearse(facts, run)
@@ -74,6 +86,11 @@ def holds_application(step: str | None) -> bool:
         MigrationStep.DEPLOY,
         MigrationStep.RESTORE,
     )
+
+
+def asks_for_turn(run: Run) -> bool:
+    """Return whether the run's step needs to know the cluster's other operations."""
+    return run.step in (MigrationStep.CHECK, MigrationStep.DEPLOY) or (run.step is not None and run.is_preparing)
 
 
 def _idle(facts: MigrationFacts) -> MigrationPlan:
@@ -144,9 +161,14 @@ def _check(facts: MigrationFacts, run: Run) -> MigrationPlan:
         return waiting
     if facts.selector is None:
         return _enter(facts, run, MigrationStep.BACKUP if facts.backs_up else MigrationStep.DEPLOY)
-    return _enter(
-        facts, replace(run, selector=facts.selector, may_restore=facts.restores), MigrationStep.STOP_APPLICATION
-    )
+    if facts.physical:
+        return _enter(facts, replace(run, early_backups=1), MigrationStep.BASE_BACKUP)
+    return _enter_stop(facts, run)
+
+
+def _enter_stop(facts: MigrationFacts, run: Run) -> MigrationPlan:
+    run = replace(run, selector=facts.selector, may_restore=facts.restores)
+    return _enter(facts, run, MigrationStep.STOP_APPLICATION)
 
 
 def _stop_application(facts: MigrationFacts, run: Run) -> MigrationPlan:
@@ -168,17 +190,33 @@ def _backup(facts: MigrationFacts, run: Run) -> MigrationPlan:
         return _stay(run, detail=awaited.message)
     if awaited.state is not WaitState.SUCCEEDED:
         return _fail(facts, run, Failure("BackupFailed", f"{awaited.message} {_UNCHANGED}"))
-    if run.may_restore and backup.databases > 1:
+    if facts.restores and backup.databases > 1:
         message = (
             f"The cluster has {backup.databases} databases, and onFailure: restore would also discard writes to the "
             f"others. Use onFailure: keep. {_UNCHANGED}"
         )
         return _fail(facts, run, Failure("OtherDatabases", message))
-    return _enter(facts, run, MigrationStep.REHEARSE if facts.rehearses else MigrationStep.DEPLOY)
+    is_first_backup = run.step is MigrationStep.BASE_BACKUP or run.early_backups is None
+    if facts.rehearses and is_first_backup:
+        return _enter(facts, run, MigrationStep.REHEARSE)
+    return _approach_deploy(facts, run)
 
 
 def _rehearse(facts: MigrationFacts, run: Run) -> MigrationPlan:
-    return _job_step(facts, run, "rehearsal") or _enter(facts, run, MigrationStep.DEPLOY)
+    return _job_step(facts, run, "rehearsal") or _approach_deploy(facts, run)
+
+
+def _approach_deploy(facts: MigrationFacts, run: Run) -> MigrationPlan:
+    """Continue after a good backup or rehearsal."""
+    if not run.is_preparing:
+        return _enter(facts, run, MigrationStep.DEPLOY)
+    # A long step lets restarts in. The application must not be stopped while the run waits for one.
+    if (waiting := _wait_for_turn(facts, run, beside_backups=False)) is not None:
+        return waiting
+    assert run.early_backups is not None
+    if needs_catch_up(facts.backup, run.early_backups, facts.now):
+        return _enter(facts, replace(run, early_backups=run.early_backups + 1), MigrationStep.CATCH_UP)
+    return _enter_stop(facts, run)
 
 
 def _deploy(facts: MigrationFacts, run: Run) -> MigrationPlan:
@@ -206,6 +244,8 @@ def _deploy(facts: MigrationFacts, run: Run) -> MigrationPlan:
         failure = Failure(INTERRUPTED, f"{cause} Some statements may have been applied.")
     else:
         failure = Failure(result.reason, result.message)
+    if facts.backup.is_physical and not facts.untouched and not run.may_restore:
+        failure = _with_note(failure, physical_rollback(facts.backup.name))
     if facts.untouched or run.selector is None:
         return _fail(facts, run, failure)
     if run.may_restore:
@@ -220,7 +260,8 @@ def _restore(facts: MigrationFacts, run: Run) -> MigrationPlan:
     assert run.error is not None
     restore = facts.restore
     if restore.phase is Phase.COMPLETE:
-        note = f"The database was then restored from Backup {facts.backup.name}, so nothing of this deploy remains."
+        restored = "whole cluster" if facts.backup.is_physical else "database"
+        note = f"The {restored} was then restored from Backup {facts.backup.name}, so nothing of this deploy remains."
         return _wind_up(facts, replace(run, restored=True, error=_with_note(run.error, note)))
     if restore.phase is Phase.FAILED:
         cause = f"Restore {restore.name} failed: {restore.message}"

@@ -24,6 +24,7 @@ from matriarch.backup.postgresql.recovery.unpacking import read_map
 from matriarch.common.backoff import backoffs
 from matriarch.common.cancellation import StopFlag, in_thread
 from matriarch.common.errors import Corrupt, Refused, Unavailable
+from matriarch.common.reasons import Reason
 from matriarch.decide.backup.chain import (
     FullBackup,
     ParentCandidate,
@@ -115,6 +116,14 @@ async def find_base(
     except Unavailable as error:
         return FullBackup(f"{str(error)[0].upper()}{str(error)[1:]}.")
     return await in_thread(lambda: _base(store, manifest, key, changes))
+
+
+def full_backup_needed(fallback: Lineage | None) -> Refused:
+    """Return the error for a request that allows only an incremental backup."""
+    cause = fallback.because if fallback is not None else "The newest backup's chain is marked as unrestorable."
+    return Refused(
+        f"This backup must be incremental, but a full one is needed first. {cause}", reason=Reason.FULL_BACKUP_NEEDED
+    )
 
 
 def _base(store: Store, manifest: Manifest, key: Kek | None, changes: Changes) -> ParentBackup | FullBackup:

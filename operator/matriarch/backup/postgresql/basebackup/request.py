@@ -24,6 +24,7 @@ class PhysicalBackupRequest:
     - `key` is None if the caller asked for an unencrypted backup.
     - `max_increments` is None for a full backup. Otherwise the backup is incremental, provided that a chain with fewer
       increments can be continued.
+    - `incremental_only` refuses to take a full backup, with Refused (FullBackupNeeded).
     - `primary_only` refuses a server that is now a standby, with Unavailable (SourceChanged).
     - `chosen` is a name chosen in advance. If an attempt under that name is complete, it is returned. With None, a new
       name is generated.
@@ -38,6 +39,7 @@ class PhysicalBackupRequest:
     workers: int = WORKERS
     level: int = LEVEL
     max_increments: int | None = None
+    incremental_only: bool = False
     primary_only: bool = False  # A standby may not have replayed every acknowledged commit.
     cluster: ClusterIdentity | None = None
     resource: str | None = None
