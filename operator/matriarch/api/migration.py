@@ -127,7 +127,7 @@ class MigrationSpec(Model):
     env: Annotated[list[CommandVariable], Field(max_length=64, json_schema_extra=list_map("name"))] | None = None
     """Further environment variables for `command`."""
     placeholders: Annotated[dict[str, Annotated[str, Field(max_length=4096)]], Field(max_length=64)] | None = None
-    """Values for Flyway's `${name}` and goose's `ENVSUB`, with `tool: sql`. They are not secret."""
+    """Values for Flyway's placeholders and goose's `ENVSUB`, with `tool: sql`. They are not secret."""
     database_schema: Annotated[str, Field(min_length=1, max_length=63)] | None = None
     """The PostgreSQL schema, like Prisma's `?schema=`. Defaults to `public`."""
     rehearse: bool | None = None
