@@ -35,6 +35,7 @@ from matriarch import __version__
 LOCAL_REGISTRY = "localhost/matriarch"
 USUAL_PLATFORM = "linux/amd64"
 WHEEL = f"matriarch-{__version__}-py3-none-any.whl"
+SAMPLES = ("manifests/samples", "manifests/flux", "manifests/argocd")
 POSTGRES_IMAGES = {"17": "postgres", "18": "postgres-18"}
 
 # Without a dot or a port, container tools would read the host as an account on Docker Hub.
@@ -101,8 +102,8 @@ def publish(release: Release, out: Path, *, strict: bool = False, pushed: bool =
     manifests = run(kubectl, "kustomize", PROJECT / "manifests/base", timeout=120)
     (out / "install.yaml").write_text(pin_manifests(manifests, pins, release.version))
     (out / "images.txt").write_text("".join(f"{pin}\n" for pin in pins.values()))
-    run("tar", "-czf", out / "samples.tar.gz", "-C", PROJECT, "manifests/samples", timeout=60)
-    chart = _package_chart(helm, release, out)
+    run("tar", "-czf", out / "samples.tar.gz", "-C", PROJECT, *SAMPLES, timeout=60)
+    chart = package_chart(helm, release, out)
     _write_checksums(out, ["images.txt", "install.yaml", WHEEL, chart.name, "samples.tar.gz"])
     run(helm, "push", chart, f"oci://{release.registry}/charts", *release.helm_options, timeout=300)
     if built:
@@ -154,7 +155,8 @@ def _postgres_setting(references: Mapping[str, str]) -> str:
     return json.dumps(by_major, separators=(",", ":"))
 
 
-def _package_chart(helm: str, release: Release, out: Path) -> Path:
+def package_chart(helm: str, release: Release, out: Path) -> Path:
+    """Write the release's chart into `out`, with the digests from the `images.txt` there."""
     with tempfile.TemporaryDirectory() as folder:
         chart = shutil.copytree(CHART, Path(folder, CHART.name))
         values = chart / "values.yaml"

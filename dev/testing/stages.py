@@ -63,7 +63,7 @@ SUITES = (
     Suite("install", ("tests/install/**",), workers=2),
     Suite("kubernetes", ("tests/e2e/dev/test_local_kubernetes.py",), end_to_end=True, own_kubernetes=True),
     Suite("laptop", ("tests/e2e/dev/test_laptop.py",), end_to_end=True, own_kubernetes=True),
-    Suite("release", ("tests/e2e/release/**",), end_to_end=True, own_kubernetes=True),
+    Suite("release", ("tests/e2e/release/**", "tests/e2e/flux/**"), end_to_end=True, own_kubernetes=True),
     Suite("e2e-parallel", ("tests/e2e/**",), workers=3, only_beside=True, end_to_end=True, in_core=True),
     Suite("e2e", ("tests/e2e/**",), end_to_end=True, in_core=True),
     Suite("faults", ("tests/faults/**",), end_to_end=True, own_kubernetes=True),

@@ -1,5 +1,5 @@
-# Two Applications: one for the operator, and one for a team's clusters. Replace the repositories with your own. Install
-# the health checks first:
+# Two Applications: one for the operator, and one for a team's clusters. Replace the registry and the repository with
+# your own. Install the health checks first:
 #   kubectl patch configmap argocd-cm -n argocd --patch-file manifests/argocd/argocd-cm.yaml
 apiVersion: argoproj.io/v1alpha1
 kind: Application
@@ -9,17 +9,10 @@ metadata:
 spec:
   project: default
   source:
-    repoURL: https://git.example.com/platform/matriarch.git
-    targetRevision: main
-    path: helm/matriarch
-    helm:
-      releaseName: matriarch
-      valuesObject:
-        image:
-          repository: registry.example.com/matriarch/operator
-        postgres:
-          images:
-            "17": registry.example.com/matriarch/postgres:0.6.0
+    # The released chart names its own images. Argo CD takes a chart's registry without oci://.
+    repoURL: registry.example.com/matriarch/charts
+    chart: matriarch
+    targetRevision: 0.6.0
   destination:
     server: https://kubernetes.default.svc
     namespace: matriarch-system

@@ -4,6 +4,9 @@ apiVersion: v1
 kind: ConfigMap
 metadata:
   name: reports-schema
+  annotations:
+    # Flux's variable substitution would change the SQL, such as dollar-quoted function bodies.
+    kustomize.toolkit.fluxcd.io/substitute: disabled
 data:
   001_reports.sql: |
     CREATE TABLE report (id integer PRIMARY KEY, title text NOT NULL);

@@ -38,6 +38,7 @@ def test_sample_is_explained_and_valid(path: Path) -> None:
             "Service",
             "ConfigMap",
             "Deployment",
+            "CronJob",
         }:
             continue
         read = MODELS[obj["kind"]].model_validate(obj)
@@ -69,20 +70,6 @@ def test_the_network_policy_lets_instances_reach_each_other() -> None:
     policy, *_ = _objects(SAMPLES[0].parent / "network-policy.yaml")
     others = policy["spec"]["ingress"][1]["ports"]
     assert {(p["port"], p.get("protocol", "TCP")) for p in others} == {(p["port"], p["protocol"]) for p in MEMBER_PORTS}
-
-
-def test_argo_cd_and_flux_samples_match_the_chart() -> None:
-    project = SAMPLES[0].parents[2]
-    apps = [
-        o for f in ("argocd/application.yaml", "flux/helmrelease.yaml") for o in _objects(project / "manifests" / f)
-    ]
-    operator = next(o for o in apps if o["kind"] == "Application" and o["metadata"]["name"] == "matriarch")
-    release = next(o for o in apps if o["kind"] == "HelmRelease")
-    assert (project / operator["spec"]["source"]["path"] / "Chart.yaml").exists()
-    assert (project / release["spec"]["chart"]["spec"]["chart"] / "Chart.yaml").exists()
-    known = yaml.safe_load((project / "helm/matriarch/values.yaml").read_text(encoding="utf-8"))
-    for given in (operator["spec"]["source"]["helm"]["valuesObject"], release["spec"]["values"]):
-        assert set(given) <= set(known)
 
 
 def test_restore_samples_refer_to_existing_samples() -> None:
