@@ -228,7 +228,7 @@ spec:
                             pattern: ^[-._a-zA-Z0-9]+$
                             type: string
                 placeholders:
-                  description: 'Values for Flyway''s `${name}` and goose''s `ENVSUB`, with `tool: sql`. They are not secret.'
+                  description: 'Values for Flyway''s placeholders and goose''s `ENVSUB`, with `tool: sql`. They are not secret.'
                   maxProperties: 64
                   type: object
                   additionalProperties:
@@ -329,6 +329,13 @@ spec:
                       maxLength: 40
                       minLength: 1
                       pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                      type: string
+                    method:
+                      description: '`logical` (default) dumps all rows. `physical` copies the pages that changed since the
+                        last physical backup, and suits large databases. Its rollback restores the whole cluster.'
+                      enum:
+                        - logical
+                        - physical
                       type: string
                     enabled:
                       description: Set to false to deploy without a backup, as in development. Defaults to true.
@@ -440,6 +447,9 @@ spec:
                       type: object
                       additionalProperties:
                         type: string
+                    earlyBackups:
+                      description: The number of physical backups that the run has begun before it stops the application.
+                      type: integer
                     mayRestore:
                       description: A failed deploy is followed by a Restore. Cleared if the application is started early.
                       type: boolean
@@ -491,7 +501,7 @@ spec:
                   description: The newest Job. Its log has the full report.
                   type: string
                 backup:
-                  description: The Backup taken before the deploy.
+                  description: The Backup taken before the deploy, and after the application stopped.
                   type: string
                 restore:
                   description: The Restore that followed a failed deploy.
