@@ -12,7 +12,7 @@ import pytest
 
 from tests.insights.health.cli import document
 
-pytestmark = [pytest.mark.core, pytest.mark.timeout(240)]
+pytestmark = pytest.mark.timeout(240)
 
 AGES = [-745, -25, -1, 1, 23, 25, 719, 721]  # in hours: on both sides of 0, 1 and 30 days, and in the future
 

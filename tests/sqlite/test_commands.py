@@ -13,8 +13,6 @@ from matriarch.repository import catalog, ownership
 from tests.sqlite.support import NOTES, Project, execute, exercise_every_command, query
 from tests.unit.support.stored_backups import KEY, SYSTEM, add
 
-pytestmark = pytest.mark.core
-
 URL = "file:./dev.db"
 
 
@@ -25,6 +23,7 @@ def notes(project: Project) -> Project:
     return project
 
 
+@pytest.mark.core
 def test_every_command(project: Project) -> None:
     exercise_every_command(project)
 

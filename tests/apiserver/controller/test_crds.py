@@ -231,8 +231,14 @@ def _apply(kubectl: Kubectl, namespace: str, obj: Any, *flags: str) -> str:
     return kubectl.run("apply", "-n", namespace, "--validate=strict", *flags, "-f", "-", stdin=json.dumps(obj))
 
 
-@pytest.mark.parametrize("path", SAMPLES, ids=lambda p: p.name)
 @pytest.mark.core
+def test_all_samples_pass_a_dry_run(crds: Kubectl, namespace: str) -> None:
+    files = [f"--filename={path}" for path in SAMPLES]
+    output = crds.run("apply", "-n", namespace, "--validate=strict", "--dry-run=server", *files, timeout=180)
+    assert output.count("(server dry run)") >= len(SAMPLES)
+
+
+@pytest.mark.parametrize("path", SAMPLES, ids=lambda p: p.name)
 def test_every_sample_is_accepted_and_applied_twice_changes_nothing(crds: Kubectl, namespace: str, path: Path) -> None:
     crds.run("apply", "-n", namespace, "--validate=strict", "-f", path)
     assert crds.run("diff", "-n", namespace, "-f", path) == ""

@@ -47,7 +47,7 @@ def _helm(*arguments: object) -> subprocess.CompletedProcess[str]:
 def _template(*arguments: str, release: str = "matriarch") -> list[Object]:
     done = _helm("template", release, CHART, "--namespace", NAMESPACE, *arguments)
     assert done.returncode == 0, done.stderr
-    return [obj for obj in yaml.safe_load_all(done.stdout) if obj]
+    return [obj for obj in yaml.load_all(done.stdout, yaml.CSafeLoader) if obj]
 
 
 def _kustomize(folder: str) -> list[Object]:
@@ -58,7 +58,7 @@ def _kustomize(folder: str) -> list[Object]:
         check=False,
     )
     assert done.returncode == 0, done.stderr
-    return [obj for obj in yaml.safe_load_all(done.stdout) if obj]
+    return [obj for obj in yaml.load_all(done.stdout, yaml.CSafeLoader) if obj]
 
 
 def _without_tool_metadata(obj: Object) -> Object:
@@ -198,7 +198,7 @@ def test_crds_are_kept_when_the_release_is_uninstalled() -> None:
 def installed(kubectl: Kubectl, tmp_path_factory: pytest.TempPathFactory) -> Path:
     """What Helm renders, applied by kubectl."""
     path = tmp_path_factory.mktemp("install") / "all.yaml"
-    path.write_text(yaml.safe_dump_all(_template()))
+    path.write_text(yaml.dump_all(_template(), Dumper=yaml.CSafeDumper))
     labels = "pod-security.kubernetes.io/enforce=restricted"
     namespace = {"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": NAMESPACE}}
     kubectl.run("apply", "-f", "-", stdin=json.dumps(namespace))

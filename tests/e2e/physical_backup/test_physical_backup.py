@@ -24,7 +24,6 @@ pytestmark = [pytest.mark.timeout(600), pytest.mark.beside]
 BUCKET = "e2e-physical"
 
 
-@pytest.mark.core
 def test_physical_backup_of_a_replica_is_verified_and_restored(
     ground: dev_cluster.Ground, kubectl: Kubectl, namespace: str, operator: Operator
 ) -> None:

@@ -10,7 +10,7 @@ import pytest
 from tests.postgres.databases.server import reason
 from tests.postgres.databases.tenants import AS_ANN, TABLE, secured
 
-pytestmark = [pytest.mark.core, pytest.mark.timeout(120)]
+pytestmark = pytest.mark.timeout(120)
 
 
 @pytest.fixture
@@ -21,6 +21,7 @@ def notes(database):
     return database
 
 
+@pytest.mark.core
 def test_a_tenant_cannot_see_or_change_anothers_rows_even_as_the_owner(notes):
     assert notes.sql("SELECT id FROM notes") == []
     assert notes.sql(AS_ANN, "SELECT id FROM notes") == [(1,)]

@@ -83,7 +83,6 @@ def test_only_missing_tables_are_created(databases):
     assert databases.postgres("SELECT id, myid FROM kept LEFT JOIN newone ON true") == [("1", None)]
 
 
-@pytest.mark.core
 def test_a_check_or_a_failed_move_creates_nothing(databases):
     databases.sqlite(LIBRARY)
     assert databases.move("--create-schema", "--check")["outcome"] == "CheckPassed"
@@ -95,7 +94,6 @@ def test_a_check_or_a_failed_move_creates_nothing(databases):
     assert databases.postgres(TABLES) == []
 
 
-@pytest.mark.core
 def test_a_column_gets_the_closest_type_that_holds_its_values(databases):
     cases = [
         ("INT", "1 << 40", "bigint"),
@@ -126,7 +124,6 @@ def test_a_column_gets_the_closest_type_that_holds_its_values(databases):
     assert summarize(notices) == {("TypeChanged", "t", f"c{n}") for n in (1, 2, 4, 5, 6, 7, 8, 10, 12)}
 
 
-@pytest.mark.core
 def test_everything_without_a_translation_is_listed(databases):
     databases.sqlite("""
         CREATE TABLE a (v TEXT DEFAULT (hex(randomblob(4))));  CREATE TABLE b (v TEXT CHECK (v GLOB 'x*'));
@@ -144,7 +141,6 @@ def test_everything_without_a_translation_is_listed(databases):
     assert databases.postgres("SELECT * FROM e, m") == [(2, 4, "text", 7)]
 
 
-@pytest.mark.core
 def test_translated_checks_accept_the_same_rows_as_sqlite(databases):
     conditions = [
         "s LIKE 'a%' OR s NOT LIKE '%é\\'",

@@ -94,7 +94,6 @@ def test_a_finished_move_is_compared_and_not_repeated(roles):
     assert roles.postgres("SELECT nextval('role_id_seq')") == [(5,)]
 
 
-@pytest.mark.core
 def test_different_rows_in_the_target_are_deleted_only_with_replace(roles):
     roles.postgres("INSERT INTO role VALUES (1, 'b'), (2, 'a')")
 
@@ -105,7 +104,6 @@ def test_different_rows_in_the_target_are_deleted_only_with_replace(roles):
     assert roles.postgres("TABLE role") == [(1, "a"), (2, "b")]
 
 
-@pytest.mark.core
 def test_replace_never_deletes_or_orphans_rows_of_another_table(roles):
     roles.postgres(
         "INSERT INTO role VALUES (3, 'c')",
@@ -129,7 +127,6 @@ def test_triggers_need_a_flag_and_work_again_afterwards(roles):
     assert roles.postgres("INSERT INTO role (name) VALUES ('c')", "TABLE role") == [(1, "a"), (2, "b"), (3, "C")]
 
 
-@pytest.mark.core
 def test_verification_rolls_back_rows_that_postgresql_altered(roles):
     # The check does not see triggers on partitions.
     roles.postgres(
@@ -190,7 +187,6 @@ def test_bad_arguments_are_refused(roles, tmp_path):
     assert roles.sqlite("SELECT count(*) FROM role") == [(2,)]
 
 
-@pytest.mark.core
 def test_names_can_be_mapped(databases):
     databases.sqlite("CREATE TABLE PostBox (ZipCode, Line2, a, b); INSERT INTO PostBox VALUES (1, 2, 3, 4)")
     databases.postgres("CREATE TABLE post_box (zip_code int, line_2 int, a int, b int)")
@@ -208,7 +204,6 @@ def test_the_advice_for_another_tools_history_is_to_skip_it(roles):
     assert "--skip schema_migrations" in problem["message"]
 
 
-@pytest.mark.core
 def test_rows_of_virtual_tables_move_into_matching_tables(databases):
     databases.sqlite("""
         CREATE VIRTUAL TABLE note USING fts5(content); INSERT INTO note (rowid, content) VALUES (7, 'text');
@@ -231,7 +226,6 @@ def test_one_skip_covers_a_virtual_table_of_an_extension_and_its_storage(roles):
     assert roles.move("--skip", "v", "--skip", "v_labels")["verified"]
 
 
-@pytest.mark.core
 def test_forced_row_security_hides_no_row_and_stays_in_force(roles):
     roles.sqlite("CREATE TABLE member (role); INSERT INTO member VALUES (2)")
     roles.postgres(

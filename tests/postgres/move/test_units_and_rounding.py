@@ -53,7 +53,6 @@ def test_ambiguous_numbers_stop_the_check_until_their_unit_is_stated(databases):
     assert_stored(databases, cases)
 
 
-@pytest.mark.core
 def test_milliseconds_need_no_option_but_seconds_among_them_are_named(databases):
     databases.sqlite("CREATE TABLE t (at); INSERT INTO t VALUES (1735689600), (864000000), (-5e10 | 0), (157766400000)")
     databases.postgres("CREATE TABLE t (at timestamp)")
@@ -76,7 +75,6 @@ def test_milliseconds_need_no_option_but_seconds_among_them_are_named(databases)
     ],
     ids=["prisma migrate", "prisma db push", "django"],
 )
-@pytest.mark.core
 def test_a_framework_determines_the_unit(databases, schema, kind, expected):
     databases.sqlite(f"{schema}; INSERT INTO t VALUES (90000000)")
     databases.postgres(f"CREATE TABLE t (v {kind})", "CREATE TABLE django_migrations (id int)")
@@ -84,7 +82,6 @@ def test_a_framework_determines_the_unit(databases, schema, kind, expected):
     assert databases.postgres("SELECT v::text FROM t") == [(expected,)]
 
 
-@pytest.mark.core
 def test_values_that_postgresql_would_alter_need_round(databases):
     cases = [
         ("money", 1.2345, "$1.23"),
@@ -117,7 +114,6 @@ def test_values_that_postgresql_would_alter_need_round(databases):
     assert_stored(databases, cases)
 
 
-@pytest.mark.core
 def test_other_spellings_of_the_same_value_need_no_option(databases):
     cases = [
         ("boolean", "t", "true"),

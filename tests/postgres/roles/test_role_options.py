@@ -19,7 +19,7 @@ from tests.specs.api_manifests import manifest
 
 __all__ = ["short_folder", "tools"]
 
-pytestmark = [pytest.mark.core, pytest.mark.timeout(120)]
+pytestmark = pytest.mark.timeout(120)
 
 CLUSTER = Cluster("orders", "prod", "uid", owner="app", database="app", has_members=False, hba_users=set())
 SCHEMA = """

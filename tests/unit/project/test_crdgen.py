@@ -143,7 +143,7 @@ def test_generated_files_are_small_labelled_and_up_to_date(capsys: pytest.Captur
         if name not in COPIES and not name.endswith(".json"):  # JSON has no comments
             assert "Generated from " in text.splitlines()[0], name
         if name.startswith("crds/matriarch.dev_"):
-            crd = yaml.safe_load(text)
+            crd = yaml.load(text, yaml.CSafeLoader)
             assert crd["kind"] == "CustomResourceDefinition"
             # `kubectl apply` keeps a copy as compact JSON, which may have 262,144 bytes at most.
             assert len(json.dumps(crd, separators=(",", ":"))) < 180_000, name
