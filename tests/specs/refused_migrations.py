@@ -4,7 +4,7 @@ from matriarch.api.migration import MigrationSource, MigrationSpec
 from tests.specs.api_manifests import Bad
 
 (_ONE_SOURCE,) = (rule.message for rule in MigrationSource.rules)
-_CLUSTER, _TOOL, _IMAGE, _ENV, _SELECTOR, _BACKUP = (rule.message for rule in MigrationSpec.rules)
+_CLUSTER, _DATABASE, _TOOL, _IMAGE, _ENV, _SELECTOR, _BACKUP = (rule.message for rule in MigrationSpec.rules)
 _COMMAND = {"tool": "command", "command": ["alembic"]}
 
 
@@ -15,6 +15,7 @@ def _bad(what, change, field, message, **more):
 MIGRATIONS = (
     _bad("with two sources", {"source": {"configMap": {"name": "a"}}}, "spec.source", _ONE_SOURCE),
     _bad("moved to another cluster", {"cluster": "other"}, "spec.cluster", _CLUSTER, old={}, twin=False),
+    _bad("moved to another database", {"database": "other"}, "spec.database", _DATABASE, old={}, twin=False),
     _bad("without its command", {"tool": "command"}, "spec", _TOOL),
     _bad("with a command and a path", {**_COMMAND, "source": {"image": {"path": "x"}}}, "spec.source", _IMAGE),
     _bad("with variables and no command", {"env": [{"name": "A", "value": "b"}]}, "spec.env", _ENV),

@@ -12,6 +12,7 @@ from pydantic import Field
 from matriarch.api.backup.drill import DrillResources, DrillStorage
 from matriarch.api.backup.stores import StoreName
 from matriarch.api.cluster.spec import SecretName
+from matriarch.api.database import Identifier
 from matriarch.api.model import (
     LIST_ATOMIC,
     ClusterName,
@@ -110,7 +111,11 @@ class MigrationSpec(Model):
     """What to deploy, and the safeguards."""
 
     cluster: ClusterName
-    """The DatabaseCluster, in the same namespace. Migrations run in its application database, as the owner."""
+    """The DatabaseCluster, in the same namespace."""
+    database: Identifier | None = None
+    """The name in PostgreSQL of a database that a Database resource declares. Migrations run in it as its owner.
+    Defaults to the cluster's application database. Immutable.
+    """
     source: MigrationSource
     tool: Literal["prisma", "sql", "command"] | None = None
     """`prisma` (default) runs Prisma migrations without Node.js, `sql` runs numbered files and the folders of tools
@@ -158,6 +163,12 @@ class MigrationSpec(Model):
             field=".cluster",
         ),
         Rule(
+            cel="has(self.database) == has(oldSelf.database) && "
+            "(!has(self.database) || self.database == oldSelf.database)",
+            message="database cannot change: create another Migration for the other database",
+            field=".database",
+        ),
+        Rule(
             cel="(has(self.tool) && self.tool == 'command') == has(self.command)",
             message="tool: command and command belong together: set both or neither",
             broken=lambda s: (s.tool == "command") != (s.command is not None),
@@ -198,6 +209,11 @@ class MigrationSpec(Model):
     def backup_method(self) -> str | None:
         """The method that the spec asks for, if it takes a backup."""
         return self.backup.method if self.backup is not None and self.backs_up else None
+
+    @property
+    def restored_database(self) -> str | None:
+        """The only database that `onFailure: restore` replaces, or None if it replaces all."""
+        return self.database if self.backup_method != "physical" else None
 
 
 class MigrationHistory(Model):
@@ -317,6 +333,7 @@ class Migration(Resource):
             Column("Applied", ".status.history.appliedCount", "integer"),
             Column("Pending", ".status.history.pendingCount", "integer"),
             AGE,
+            Column("Database", ".spec.database", priority=1),
             Column("Latest", ".status.history.latest", priority=1),
             Column("Backup", ".status.backup", priority=1),
             MESSAGE,

@@ -237,3 +237,51 @@ def test_sqlite_is_rehearsed_and_restored_too(make_shop, application_image):
     )
     command = {"tool": "command", "command": ["python", "-c", code]}
     shop.deploy("UpToDate", source={"image": {"name": application_image}}, rehearse=True, **command)
+
+
+def test_a_physical_backup_is_incremental_after_the_stop_and_restores_the_last_write(make_shop):
+    shop = make_shop(instances=1)
+    shop.kubectl.apply(application(1), namespace=shop.namespace)
+    files = {"001_init": CREATE + "INSERT INTO item VALUES (1, 'same');"}
+    shop.deploy("UpToDate", files, backup={"enabled": False})
+
+    files |= {"002_note": "ALTER TABLE item ADD note text;", "003_unique": "CREATE UNIQUE INDEX ON item (name);"}
+    safeguards = {"onFailure": "restore", "applicationSelector": {"matchLabels": {"app": "works"}}}
+    shop.apply(files, backup={"method": "physical"}, rehearse=True, **safeguards)
+    shop.until("the rehearsal", lambda found: "Rehearse" in steps(found["status"]))
+    shop.cluster.database().execute("INSERT INTO item VALUES (2, 'same')")  # The copy lacks this duplicate.
+    status = shop.ended("MigrationFailed")
+
+    assert steps(status)[1:8] == [
+        "BaseBackup",
+        "Rehearse",
+        "CatchUp",
+        "StopApplication",
+        "Backup",
+        "Deploy!",
+        "Restore",
+    ]
+    assert shop.kubectl.need("backup", status["backup"], shop.namespace)["status"]["physical"]["type"] == "incremental"
+    assert shop.cluster.database().rows("SELECT * FROM item ORDER BY id") == [(1, "same", None), (2, "same", None)]
+    assert status["history"]["pending"] == ["002_note", "003_unique"]
+
+
+def test_another_database_is_migrated_as_its_owner_and_restored_alone(make_shop):
+    shop = make_shop(instances=1)
+    role = resource("DatabaseRole", "author", {"cluster": "shop", "login": False})
+    database = resource("Database", "preview", {"cluster": "shop", "name": "pr-7", "owner": "author"})
+    for manifest in (application(1), role, database):
+        shop.kubectl.apply(manifest, namespace=shop.namespace)
+    identity = "DO $$ BEGIN ASSERT current_user = 'author' AND current_database() = 'pr-7'; END $$;"
+    files = {"001_init": CREATE + identity}
+    shop.deploy("UpToDate", files, database="pr-7", rehearse=True)
+
+    files |= {"002_note": "ALTER TABLE item ADD note text;", "003_fail": "SELECT pg_sleep(3); SELECT 1 / 0;"}
+    shop.apply(files, database="pr-7", onFailure="restore", applicationSelector={"matchLabels": {"app": "works"}})
+    shop.until("the deploy", lambda found: found["status"]["run"].get("step") == "Deploy")
+    shop.cluster.database().execute("CREATE TABLE later ()")
+    status = shop.ended("MigrationFailed")
+
+    assert status["history"]["pending"] == ["002_note", "003_fail"]
+    assert shop.cluster.database().rows("SELECT tablename FROM pg_tables WHERE schemaname = 'public'") == [("later",)]
+    assert shop.cluster.database().value("SELECT to_regrole('migration_by_matriarch')") is None

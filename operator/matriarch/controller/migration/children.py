@@ -13,10 +13,11 @@ from matriarch.controller.backup.context import BackupContext
 from matriarch.controller.env import Env
 from matriarch.controller.jobs.template import job_template, memory_limit
 from matriarch.controller.migration.gather import backup_name, child_name
+from matriarch.controller.migration.target import TargetDatabase
 from matriarch.controller.schedule.drill_job import temporary_copy
 from matriarch.decide.migration.backups import max_increments, must_be_incremental
 from matriarch.decide.migration.facts import MigrationStep, Run
-from matriarch.decide.objects import child_metadata
+from matriarch.decide.objects import child_metadata, without_none
 from matriarch.jobs.migration_spec import MigrateTask, MigrationOptions, RehearseTask
 from matriarch.jobs.topology_spec import Topology
 from matriarch.kube.client import Object
@@ -33,6 +34,7 @@ def step_job(
     migration: Migration,
     run: Run,
     cluster: BackupContext,
+    target: TargetDatabase,
     topology: Topology | None = None,
     *,
     tool_login: ToolLogin | None = None,
@@ -44,7 +46,7 @@ def step_job(
     extras = MigrationJobTemplate(spec=migration.spec, tool_memory=memory_limit("1Gi", cluster.cluster.spec.backup))
     if run.step is MigrationStep.REHEARSE:
         extras = replace(extras, database_volume="drill" if is_sqlite else None)
-        return migration_job(_rehearsal_job(env, found, migration, run, cluster), extras)
+        return migration_job(_rehearsal_job(env, found, migration, run, cluster, target), extras)
     action: Literal["check", "deploy"] = "deploy" if run.step is MigrationStep.DEPLOY else "check"
     history = migration.status.history
     task = MigrateTask(
@@ -65,20 +67,22 @@ def step_job(
     return migration_job(manifest, replace(extras, credentials=names.app_secret(cluster.name), superuser=superuser))
 
 
-def _rehearsal_job(env: Env, found: Object, migration: Migration, run: Run, cluster: BackupContext) -> Object:
+def _rehearsal_job(
+    env: Env, found: Object, migration: Migration, run: Run, cluster: BackupContext, target: TargetDatabase
+) -> Object:
     """Return a drill's Job, which can read the store and has no access to the cluster."""
     name = backup_name(migration, run)
     backup = next((Backup.model_validate(b) for b in cluster.backups if b["metadata"]["name"] == name), None)
     location = store.location_of(backup) if backup is not None else None
-    if backup is None or location is None or cluster.defaults is None:
+    if backup is None or location is None:
         raise Refused(f"Backup {name} was deleted before the rehearsal.")
     task = RehearseTask(
         options=_options(migration, pinned=True),
         backup=backup.status.backup_name or "",
         manifest_sha256=backup.status.manifest_sha256,
         allow_unencrypted=location.key is None,
-        database=cluster.defaults.database,
-        role=cluster.defaults.owner,
+        database=target.name,
+        role=target.owner,
         folder=FOLDER,
     )
     settings = migration.spec.rehearsal or RehearsalSettings()
@@ -127,12 +131,16 @@ def restore_manifest(migration: Migration, run: Run) -> Object:
     """Return the Restore after a failed deploy. It is deleted with the Migration, when the application starts again."""
     name = child_name(migration, run)
     cluster = migration.spec.cluster
+    database = migration.spec.restored_database
+    confirmation = cluster if database is None else f"{cluster}/{database}"
+    spec = {
+        "source": {"backup": {"name": name}},
+        "target": {"cluster": cluster},
+        "database": database,
+        "inPlace": {"confirm": confirmation, "applicationSelector": {"matchLabels": run.selector}},
+    }
     return {
         "kind": "Restore",
         "metadata": child_metadata(migration.reference, name, controller=False),
-        "spec": {
-            "source": {"backup": {"name": name}},
-            "target": {"cluster": cluster},
-            "inPlace": {"confirm": cluster, "applicationSelector": {"matchLabels": run.selector}},
-        },
+        "spec": without_none(spec),
     }

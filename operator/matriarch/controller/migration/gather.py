@@ -10,29 +10,27 @@ from matriarch.api.migration import Migration
 from matriarch.api.model import refusals
 from matriarch.controller.backup import context
 from matriarch.controller.backup.context import BackupContext
-from matriarch.controller.database.availability import is_changing_data, unsupported
-from matriarch.controller.database.spec import list_databases, managers
+from matriarch.controller.database.availability import is_changing_data
 from matriarch.controller.env import Env
 from matriarch.controller.jobs.lifecycle import read_job
 from matriarch.controller.jobs.status import ABSENT, JobStatus, is_stuck
 from matriarch.controller.migration import topology
 from matriarch.controller.migration.status import read_run
+from matriarch.controller.migration.target import TargetDatabase, awaited_extensions, read_target, target_obstacle
 from matriarch.controller.operations import import_hold
 from matriarch.controller.restore.application import read_workloads
 from matriarch.decide.backup.outcome import backup_outcome
-from matriarch.decide.database.libraries import restart_message
 from matriarch.decide.jobs import Phase, Result
 from matriarch.decide.migration.advice import RESOLVE, RETRY
-from matriarch.decide.migration.facts import JOB_STEPS, ChildFacts, MigrationFacts, Run
+from matriarch.decide.migration.facts import JOB_STEPS, ChildFacts, MigrationFacts, MigrationStep, Run
 from matriarch.decide.migration.revision import current_revision
 from matriarch.decide.objects import condition_of, has_ended, is_owned_by, parse_time, status_of
 from matriarch.decide.operations.holder import ALL, HIBERNATION, MIGRATION, RESTORE, Operation, find_holder, waiting_for
 from matriarch.decide.operations.resources import operations_of
 from matriarch.decide.sqlite.backup import unsupported_option
-from matriarch.decide.verdict import Readiness, Verdict
+from matriarch.decide.verdict import Verdict
 from matriarch.jobs.migration_spec import MigrationResult
 from matriarch.kube.client import Object
-from matriarch.postgres.config.preload import EXTENSION_LIBRARIES
 from matriarch.resources.jobs.job import job_name
 from matriarch.resources.jobs.migration_job import SOURCE_CONTAINER
 
@@ -41,8 +39,9 @@ from matriarch.resources.jobs.migration_job import SOURCE_CONTAINER
 class Gathered:
     facts: MigrationFacts
     cluster: BackupContext
-    job: JobStatus
-    report: MigrationResult | None
+    target: TargetDatabase
+    job: JobStatus = ABSENT
+    report: MigrationResult | None = None
 
 
 def child_name(migration: Migration, run: Run, purpose: str = "migrate") -> str:
@@ -60,41 +59,46 @@ async def gather(migration: Migration, env: Env) -> Gathered:
     spec = migration.spec
     metadata = migration.metadata
     cluster = await context.gather(metadata.namespace, spec.cluster, env)
+    target = await read_target(spec, cluster, env)
     config_map = None
     if spec.source.config_map is not None:
         config_map = await env.kube.get("ConfigMap", metadata.namespace, spec.source.config_map.name)
     run = read_run(migration.status.run)
     resolve = metadata.annotations.get(RESOLVE)
     others = [r for r in cluster.restores if not is_owned_by(r, metadata.uid)]
-    completed = [r["status"].get("finishedAt") for r in others if status_of(r).get("phase") == Phase.COMPLETE]
+    replacing = [r for r in others if r["spec"].get("database") in (None, target.name)]
+    completed = [r["status"].get("finishedAt") for r in replacing if status_of(r).get("phase") == Phase.COMPLETE]
     # No run starts beside these two. It queues for the others once it has a number.
     own = Operation(MIGRATION, metadata.name, cluster.now, ALL - {RESTORE, HIBERNATION})
     holder = find_holder(own, operations_of(filter(None, [*others, cluster.cluster_object]), cluster.now))
     history = migration.status.history
+    inputs = _revision(migration, cluster, config_map, target)
     facts = MigrationFacts(
         now=cluster.now,
         uid=metadata.uid,
-        revision=current_revision(_revision(migration, cluster, config_map), topology.settings_digest(cluster), run),
+        revision=current_revision(inputs, topology.settings_digest(cluster), run),
         name=metadata.name,
         run=run,
         backs_up=spec.backs_up,
         physical=spec.backup_method == "physical",
         rehearses=bool(spec.rehearse),
         restores=spec.on_failure == "restore",
+        restores_one_database=spec.restored_database is not None,
         own_tool=spec.tool == "command",
         selector=spec.application_selector.match_labels if spec.application_selector else None,
         resolve=resolve if resolve != migration.status.resolved else None,
         obstacle=_obstacle(migration, cluster, config_map, holder)
+        or target_obstacle(spec, cluster, target)
         or await import_hold(env, metadata.namespace, spec.cluster, MIGRATION),
-        awaited_extensions=await awaited_extensions(cluster, env),
+        awaited_extensions=awaited_extensions(target.resource),
         failed_migrations=tuple(history.failed or ()) if history is not None else (),
         cluster_exists=cluster.cluster is not None,
-        restoring=holder.name if holder is not None and holder.kind is RESTORE else None,
+        restoring=_interrupting_restore(holder, replacing, run),
         data_replaced=any("inPlace" in r["spec"] and is_changing_data(r) for r in others),
         restored_at=parse_time(max(filter(None, completed), default=None)),
     )
     if run is None or run.step is None:
-        return Gathered(facts, cluster, ABSENT, None)
+        return Gathered(facts, cluster, target)
     backup = backup_name(migration, run)
     selector = run.selector or facts.selector
     facts = replace(
@@ -104,14 +108,26 @@ async def gather(migration: Migration, env: Env) -> Gathered:
         restore=_child(child_name(migration, run), cluster.restores),
     )
     if run.step not in JOB_STEPS:
-        return Gathered(facts, cluster, ABSENT, None)
-    return await _with_job(facts, cluster, child_name(migration, run, run.step), env)
+        return Gathered(facts, cluster, target)
+    return await _with_job(facts, cluster, target, child_name(migration, run, run.step), env)
 
 
-async def _with_job(facts: MigrationFacts, cluster: BackupContext, name: str, env: Env) -> Gathered:
+def _interrupting_restore(holder: Operation | None, replacing: list[Object], run: Run | None) -> str | None:
+    """A Restore of another database disconnects all clients too, but a run that is still queued can wait for it."""
+    if holder is None or holder.kind is not RESTORE:
+        return None
+    is_queued = run is not None and run.step is MigrationStep.CHECK and not run.created
+    if is_queued and all(restore["metadata"]["name"] != holder.name for restore in replacing):
+        return None
+    return holder.name
+
+
+async def _with_job(
+    facts: MigrationFacts, cluster: BackupContext, target: TargetDatabase, name: str, env: Env
+) -> Gathered:
     job = await read_job(env, cluster.namespace, name, facts.uid, cluster.now)
     if job.active:
-        return Gathered(replace(facts, job=job.job), cluster, job, None)
+        return Gathered(replace(facts, job=job.job), cluster, target, job)
     pods = await env.kube.list("Pod", cluster.namespace, {"batch.kubernetes.io/job-name": name})
     report = job.report.migration if job.report is not None else None
     pending = None
@@ -127,7 +143,7 @@ async def _with_job(facts: MigrationFacts, cluster: BackupContext, name: str, en
         pending=pending,
         failed_migrations=report.history.failed if report and report.history else facts.failed_migrations,
     )
-    return Gathered(facts, cluster, job, report)
+    return Gathered(facts, cluster, target, job, report)
 
 
 def _source_failure(pods: list[Object]) -> Result | None:
@@ -145,13 +161,15 @@ def _source_failure(pods: list[Object]) -> Result | None:
     return None
 
 
-def _revision(migration: Migration, cluster: BackupContext, config_map: Object | None) -> str:
+def _revision(migration: Migration, cluster: BackupContext, config_map: Object | None, target: TargetDatabase) -> str:
     inputs = [
         migration.metadata.generation,
         cluster.cluster.metadata.uid if cluster.cluster else None,
         [migration.metadata.annotations.get(name) for name in (RETRY, RESOLVE)],
         [(config_map or {}).get(part) for part in ("data", "binaryData")],
     ]
+    if not target.is_application:  # A Database that is created again may be empty.
+        inputs.append(target.resource.metadata.uid if target.resource else None)
     return hashlib.sha256(json.dumps(inputs, sort_keys=True).encode()).hexdigest()[:16]
 
 
@@ -191,29 +209,3 @@ def _child(name: str, candidates: tuple[Object, ...]) -> ChildFacts:
         return ChildFacts(name=name)
     phase = Phase(status_of(found).get("phase") or Phase.PENDING)
     return ChildFacts(name=name, phase=phase, message=condition_of(found, "Ready").get("message", ""))
-
-
-async def awaited_extensions(cluster: BackupContext, env: Env) -> str | None:
-    """Return a message about the extensions that a Database declares and has yet to install, or None.
-
-    A Migration does not wait for the whole Database, whose policies and roles may in turn need the migration. A
-    stalled Database will install only the extensions that wait for a restart, and the migrations may not need the rest.
-    """
-    if cluster.cluster is None or cluster.defaults is None or unsupported(cluster.cluster):
-        return None
-    database = managers(await list_databases(env, cluster.cluster)).get(cluster.defaults.database)
-    if database is None:
-        return None
-    installed = database.status.extensions or {}
-    missing = [
-        extension.name
-        for extension in database.spec.extensions or ()
-        if extension.name not in installed or extension.version not in (None, installed[extension.name])
-    ]
-    status = database.status
-    cause = next((c.message or "" for c in status.conditions if (c.type, c.status) == ("Ready", "False")), "")
-    if status.phase == Readiness.STALLED and status.observed_generation == database.metadata.generation:
-        missing = [name for name in missing if restart_message(EXTENSION_LIBRARIES.get(name, name)) in cause]
-    if not missing:
-        return None
-    return f"Waiting for Database {database.metadata.name} to install {', '.join(missing)}. {cause}".strip()

@@ -77,8 +77,10 @@ async def _act(env: Env, found: Object, migration: Migration, gathered: Gathered
     match plan.action:
         case Action.CREATE_JOB:
             members = await topology.read_topology(gathered.cluster, env)
-            login = await grant_tool_login(env, migration, run, gathered.cluster)
-            job = children.step_job(env, found, migration, run, gathered.cluster, members, tool_login=login)
+            login = await grant_tool_login(env, migration, run, gathered.cluster, gathered.target)
+            job = children.step_job(
+                env, found, migration, run, gathered.cluster, gathered.target, members, tool_login=login
+            )
             await create_if_absent(env, job)
         case Action.CREATE_BACKUP:
             await create_if_absent(env, children.backup_manifest(migration, run))
@@ -94,9 +96,11 @@ async def _act(env: Env, found: Object, migration: Migration, gathered: Gathered
 async def _record(env: Env, found: Object, gathered: Gathered, plan: MigrationPlan) -> Object:
     """Write the status, the metrics and an Event for the plan, and return the updated Migration."""
     run = gathered.facts.run
-    if run is not None and run.step is MigrationStep.DEPLOY and _position(gathered.facts) != _position(plan):
+    is_checked = run is not None and run.step is MigrationStep.CHECK and gathered.facts.result is not None
+    is_job_over = (is_checked and not gathered.job.active) or _position(gathered.facts) != _position(plan)
+    if run is not None and is_job_over:
         # This comes first, because the status lets the cluster's next Migration create the same login.
-        await revoke_tool_login(env, Migration.model_validate(found), run, gathered.cluster)
+        await revoke_tool_login(env, Migration.model_validate(found), run, gathered.cluster, gathered.target)
     metadata = found["metadata"]
     previous = status_of(found)
     resolve = (metadata.get("annotations") or {}).get(RESOLVE)

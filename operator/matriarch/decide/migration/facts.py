@@ -89,6 +89,7 @@ class MigrationFacts:
     physical: bool = False
     rehearses: bool = False
     restores: bool = False
+    restores_one_database: bool = False
     own_tool: bool = False
     """The spec has `tool: command`, whose history the operator cannot read."""
     selector: dict[str, str] | None = None

@@ -127,7 +127,7 @@ def _reason_to_stop(facts: MigrationFacts, run: Run) -> Failure | None:
     if run.revision != facts.revision or not facts.cluster_exists:
         return Failure(SUPERSEDED, "The Migration or its cluster has changed.")
     if facts.refused is not None:
-        return Failure("Refused", f"Kubernetes refused step {run.step}: {facts.refused} {_UNCHANGED}")
+        return Failure("Refused", f"Step {run.step} was refused: {facts.refused} {_UNCHANGED}")
     if facts.restoring is not None or _restored_since(facts, run):
         return Failure("DatabaseRestored", f"A Restore of the cluster interrupted the run. {_UNCHANGED}")
     if run.selector is not None and run.step is not MigrationStep.STOP_APPLICATION and (running := _running(facts)):
@@ -190,10 +190,10 @@ def _backup(facts: MigrationFacts, run: Run) -> MigrationPlan:
         return _stay(run, detail=awaited.message)
     if awaited.state is not WaitState.SUCCEEDED:
         return _fail(facts, run, Failure("BackupFailed", f"{awaited.message} {_UNCHANGED}"))
-    if facts.restores and backup.databases > 1:
+    if facts.restores and not facts.restores_one_database and backup.databases > 1:
         message = (
             f"The cluster has {backup.databases} databases, and onFailure: restore would also discard writes to the "
-            f"others. Use onFailure: keep. {_UNCHANGED}"
+            f"others. Use onFailure: keep, or a Migration with spec.database and a logical backup. {_UNCHANGED}"
         )
         return _fail(facts, run, Failure("OtherDatabases", message))
     is_first_backup = run.step is MigrationStep.BASE_BACKUP or run.early_backups is None

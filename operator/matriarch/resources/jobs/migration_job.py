@@ -48,10 +48,11 @@ while :; do sleep 1; done
 
 @dataclass(frozen=True, slots=True)
 class ToolLogin:
-    """The short-lived login with which the user's tool deploys."""
+    """The short-lived login with which the user's tool deploys, or a Job reaches another database."""
 
     secret: str  # has the same keys as the application's Secret
-    is_required: bool  # Tables have forced policies, so it also replaces the application's Secret in `spec.env`.
+    is_required: bool  # It also replaces the application's Secret in `spec.env`.
+    is_only_login: bool = False  # The application's Secret is for another database, so the Job does not get it.
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -76,7 +77,9 @@ def migration_job(job: Object, template: MigrationJobTemplate) -> Object:
     job["spec"].pop("ttlSecondsAfterFinished", None)  # set once the result is recorded
     if template.credentials is not None:
         keys = ("uri", "ca.crt", *(["password"] if template.superuser else []))
-        mount_volume(pod, secret_volume("app", template.credentials, keys), CREDENTIALS_FOLDER)
+        login = template.tool_login
+        secret = login.secret if login is not None and login.is_only_login else template.credentials
+        mount_volume(pod, secret_volume("app", secret, keys), CREDENTIALS_FOLDER)
     if template.superuser is not None:
         mount_volume(pod, secret_volume("superuser", template.superuser, ("password", "ca.crt")), SUPERUSER_FOLDER)
     if template.tool_login is not None:
