@@ -38,6 +38,10 @@ spec:
         - name: Age
           type: date
           jsonPath: .metadata.creationTimestamp
+        - name: Database
+          type: string
+          jsonPath: .spec.database
+          priority: 1
         - name: Latest
           type: string
           jsonPath: .status.history.latest
@@ -79,6 +83,9 @@ spec:
                 - fieldPath: .cluster
                   message: 'cluster cannot change: create another Migration for the other cluster'
                   rule: self.cluster == oldSelf.cluster
+                - fieldPath: .database
+                  message: 'database cannot change: create another Migration for the other database'
+                  rule: has(self.database) == has(oldSelf.database) && (!has(self.database) || self.database == oldSelf.database)
                 - message: 'tool: command and command belong together: set both or neither'
                   rule: (has(self.tool) && self.tool == 'command') == has(self.command)
                 - fieldPath: .source
@@ -97,11 +104,16 @@ spec:
                     self.rehearse) || (has(self.onFailure) && self.onFailure == ''restore''))'
               properties:
                 cluster:
-                  description: The DatabaseCluster, in the same namespace. Migrations run in its application database, as
-                    the owner.
+                  description: The DatabaseCluster, in the same namespace.
                   maxLength: 40
                   minLength: 1
                   pattern: ^[a-z]([-a-z0-9]*[a-z0-9])?$
+                  type: string
+                database:
+                  description: The name in PostgreSQL of a database that a Database resource declares. Migrations run in it
+                    as its owner. Defaults to the cluster's application database. Immutable.
+                  maxLength: 63
+                  minLength: 1
                   type: string
                 source:
                   description: Where the migrations come from. Set exactly one of `image` and `configMap`.
