@@ -19,6 +19,7 @@ from typing import Any
 import pytest
 
 from matriarch.backup.postgresql.basebackup import backup as engine
+from matriarch.backup.postgresql.basebackup import wal
 from matriarch.backup.postgresql.basebackup.exclude import relation
 from matriarch.backup.postgresql.basebackup.pack_reader import PackReader
 from matriarch.backup.postgresql.basebackup.page_checksums import PAGE, check
@@ -207,7 +208,7 @@ def test_missing_wal_at_the_end_leaves_no_backup(
         nonlocal lost
         await asyncio.to_thread(server.sql, "SELECT pg_switch_wal()", "CREATE TABLE more ()", "DROP TABLE more")
         ended = await end(session, begun, pgdata)
-        first, *_, last = engine.wal.segments(2, begun.start_lsn, ended.stop_lsn, begun.segment_size)
+        first, *_, last = wal.segments(2, begun.start_lsn, ended.stop_lsn, begun.segment_size)
         lost = pgdata / "pg_wal" / {"first": first, "last": last}.get(which, which)
         lost.rename(hidden)
         return ended

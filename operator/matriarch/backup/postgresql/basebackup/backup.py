@@ -1,8 +1,8 @@
 """Run a physical backup, from the initial checks to writing the manifest.
 
     Connecting  Check the key, store and server. Reserve WAL on the server and start backup mode.
-    Reading     Read every file into packs, in several threads.
-    Completing  Read pg_control and end backup mode. Store the required WAL, the map, and finally the manifest.
+    Reading     Read every file into packs, in several threads. Meanwhile, store each WAL segment that completes.
+    Completing  Read pg_control and end backup mode. Store the remaining WAL, the map, and finally the manifest.
 
 A backup that is killed before the end has no manifest. The server cleans up when the session ends, and the sweep
 deletes the leftover objects.
@@ -17,7 +17,6 @@ from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime
 from functools import partial
 
-from matriarch.backup.postgresql.basebackup import wal
 from matriarch.backup.postgresql.basebackup.delta import (
     Delta,
     ParentFile,
@@ -36,6 +35,8 @@ from matriarch.backup.postgresql.basebackup.page_checksums import PAGE
 from matriarch.backup.postgresql.basebackup.parent import ParentBackup, find_base, summaries_before
 from matriarch.backup.postgresql.basebackup.request import PhysicalBackupRequest
 from matriarch.backup.postgresql.basebackup.session import BackupStart, begin, connected, end, read_control
+from matriarch.backup.postgresql.basebackup.slot import BackupSlot
+from matriarch.backup.postgresql.basebackup.wal_copy import WalCopier
 from matriarch.backup.postgresql.basebackup.walk import Tree, walk
 from matriarch.backup.postgresql.databases import describe_largest
 from matriarch.backup.postgresql.origin import origin_of, require_system
@@ -118,9 +119,11 @@ async def _backup(request: PhysicalBackupRequest, name: BackupName) -> OpenedMan
     await asyncio.to_thread(request.store.check)
     off = await asyncio.to_thread(clock_warnings, request.store)
     started = names.timestamp(name.started)
-    async with connected(request.server) as session:
+    slot = BackupSlot(request.server, request.pgdata)
+    async with connected(request.server) as session, contextlib.aclosing(slot):
         waits = partial(request.tracker.step, "Waiting for a checkpoint of the new timeline")
-        begun = await begin(session, request.pgdata, str(name), waits)
+        begun = await begin(session, request.pgdata, str(name), slot.reserve, waits)
+        await slot.advance(begun.start_lsn)
         if request.primary_only and begun.facts.role == "standby":
             raise not_the_primary(request.server.address)
         require_system(request.cluster, begun.facts)
@@ -131,35 +134,28 @@ async def _backup(request: PhysicalBackupRequest, name: BackupName) -> OpenedMan
             if base is not None and not await asyncio.to_thread(lineage.is_parent_intact, request.store, base.parent):
                 of_it = Lineage(type="full", because=f"{base.parent.body.id} is being deleted.")
                 base = None
-            tree = await in_thread(lambda: walk(request.pgdata, request.stop.check))
-            plan = await in_thread(lambda: _plan(request, tree, base, begun.segment_blocks))
-            request.tracker.step("Reading", bytes_total=plan.size)
             workers = PackWorkers(request, sealing, begun, session.is_closed)
-            data = await in_thread(lambda: workers.read(packs(plan.whole)))
-            pack_size = balanced_pack_size(plan.deltas, request.workers)
-            pages = await in_thread(lambda: workers.read(split_into_packs(plan.deltas, pack_size)))
+            wal = WalCopier(request, begun, slot, workers)
+            async with wal.following():
+                tree = await in_thread(lambda: walk(request.pgdata, request.stop.check))
+                plan = await in_thread(lambda: _plan(request, tree, base, begun.segment_blocks))
+                request.tracker.step("Reading", bytes_total=plan.size)
+                data = await in_thread(lambda: workers.read(packs(plan.whole)))
+                pack_size = balanced_pack_size(plan.deltas, request.workers)
+                pages = await in_thread(lambda: workers.read(split_into_packs(plan.deltas, pack_size)))
             request.tracker.step("Completing")
             # A standby's pg_control holds the minimum recovery point. Read it after all pages and before backup mode
             # ends.
             control = await asyncio.to_thread(read_control, request.pgdata)
             ended = await end(session, begun, request.pgdata)
+            files = await wal.finish(ended.stop_lsn)
             databases = await describe_largest(session, begun.facts, format_lsn(ended.stop_lsn))
             summaries = await summaries_before(session, begun, request.pgdata)
-            needed = wal.segments(begun.facts.timeline, begun.start_lsn, ended.stop_lsn, begun.segment_size)
-            system = begun.facts.system_identifier
-            history = await in_thread(lambda: wal.history(request.pgdata, begun.facts.timeline))
-            segments = await in_thread(lambda: wal.find(request.pgdata, needed, system, begun.segment_size))
-            logs = await in_thread(lambda: workers.read(packs([*history, *segments])))
             last = await in_thread(lambda: workers.write({CONTROL: control, "backup_label": ended.label.encode()}))
-            if sum(p.piece.size for p in logs.parts) != sum(f.size for f in (*history, *segments)):
-                raise Unavailable(
-                    "WAL that the backup needs was removed while it was being read.", reason=Reason.SOURCE_CHANGED
-                )
-            contents = _contents(name, tree, plan, (data, pages, logs, last), ended.stop_lsn)
+            contents = _contents(name, tree, plan, (data, pages, *wal.stored, last), ended.stop_lsn)
             if of_it is not None:
                 of_it = replace(of_it, whole_size=contents.whole_size)
             stored_map = await in_thread(lambda: workers.write_map(contents))
-            files = (*(f.path.rpartition("/")[2] for f in history), *needed)
             read = (data, pages)
             body = _body(
                 request, name, started, begun, sealing, contents, stored_map, read, ended.stop_lsn, files, of_it
@@ -265,12 +261,13 @@ def _contents(name: BackupName, tree: Tree, plan: _Plan, rounds: Iterable[Packed
         for f in findings
         if f.newest > stop_lsn
     ]
+    stored = {number: pack for r in rounds for number, pack in r.packs.items()}
     return FileMap(
         version=INCREMENTAL if deltas or plan.same else VERSION,
         backup=name.id,
         directories=tuple(Directory(path=f.path, mode=f.mode) for f in tree.folders),
         files=tuple(files),
-        packs=tuple(p for r in rounds for p in r.packs),
+        packs=tuple(stored[number] for number in range(len(stored))),
         bad_pages=tuple(sorted(bad)),
     )
 

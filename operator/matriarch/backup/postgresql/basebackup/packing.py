@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Callable, Iterable
+import itertools
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from typing import TYPE_CHECKING
@@ -30,13 +31,13 @@ if TYPE_CHECKING:
 class PackedFiles:
     """The packs that one or more rounds of workers have stored."""
 
-    packs: tuple[Pack, ...]
+    packs: Mapping[int, Pack]  # by number
     parts: tuple[Part, ...]
     findings: tuple[PageFindings, ...]
 
 
 class PackWorkers:
-    """The worker pool that writes a backup's packs. Pack numbers continue from one round to the next."""
+    """The worker pool that writes a backup's packs. Rounds may overlap, and share one sequence of pack numbers."""
 
     def __init__(
         self, request: PhysicalBackupRequest, sealing: Sealing, begun: BackupStart, gone: Callable[[], bool]
@@ -45,26 +46,41 @@ class PackWorkers:
         self._sealing = sealing
         self._gone = gone
         self._rule = PageRule(begun.start_lsn, begun.segment_blocks) if begun.checksums else None
-        self._next = 0
+        self._numbers = itertools.count()
+        self._failure: Exception | None = None
 
     def read(self, objects: Iterable[tuple[FileRange, ...]]) -> PackedFiles:
+        return self._read(objects, self._request.workers, self._progress)
+
+    def read_wal(self, objects: Iterable[tuple[FileRange, ...]], threads: int) -> PackedFiles:
+        """Store WAL. The rate limit does not apply, because WAL must be stored as fast as the server writes it."""
+        return self._read(objects, threads, lambda _: self._check())
+
+    def abort(self, error: Exception) -> None:
+        """Make the running rounds, and all later ones, raise `error`."""
+        self._failure = error
+
+    def _read(
+        self, objects: Iterable[tuple[FileRange, ...]], threads: int, progress: Callable[[int], None]
+    ) -> PackedFiles:
         readers: list[PackReader] = []
 
         def make() -> _Worker:
-            reader = PackReader(self._request.pgdata, self._rule, self._progress)
+            reader = PackReader(self._request.pgdata, self._rule, progress)
             readers.append(reader)
-            return _Worker(self, reader, self._compressor(), first)
+            return _Worker(self, reader, self._compressor())
 
-        first = self._next
-        done = work(objects, self._request.workers, make, self._request.stop)
-        self._next += len(done)
+        numbered = ((next(self._numbers), ranges) for ranges in objects)
+        done = work(numbered, threads, make, self._request.stop)
         return PackedFiles(
-            tuple(p for p, _ in done), tuple(p for _, some in done for p in some), tuple(r.findings for r in readers)
+            {number: pack for number, pack, _ in done},
+            tuple(part for _, _, parts in done for part in parts),
+            tuple(reader.findings for reader in readers),
         )
 
     def write(self, files: dict[str, bytes]) -> PackedFiles:
         """Store files whose content is already in memory as one pack."""
-        number = self._next
+        number = next(self._numbers)
         at = 0
         parts = []
         with self.writer(number, self._compressor()) as writer:
@@ -74,8 +90,7 @@ class PackWorkers:
                 parts.append(Part(DataFile(path, len(data), int(datetime.now(UTC).timestamp()), 0o600), piece))
                 at += len(data)
             pack = finished(writer)
-        self._next += 1
-        return PackedFiles((pack,), tuple(parts), ())
+        return PackedFiles({number: pack}, tuple(parts), ())
 
     def write_map(self, contents: FileMap) -> DataObject:
         text = contents.to_json()
@@ -107,12 +122,17 @@ class PackWorkers:
         return zstandard.ZstdCompressor(level=self._request.level)
 
     def _progress(self, count: int) -> None:
+        self._check()
+        self._request.tracker.add(count)
+
+    def _check(self) -> None:
         self._request.stop.check()
-        if self._gone():  # Backup mode and the slot end with the session, and the volume may be needed on another node.
+        if self._gone():  # Backup mode ends with the session, and the volume may be needed on another node.
             raise Unavailable(
                 "The server closed the backup session while its files were being read.", reason=Reason.SOURCE_CHANGED
             )
-        self._request.tracker.add(count)
+        if self._failure is not None:
+            raise self._failure
 
 
 @dataclass(frozen=True, slots=True)
@@ -120,13 +140,12 @@ class _Worker:
     workers: PackWorkers
     reader: PackReader
     compressor: zstandard.ZstdCompressor
-    first: int
 
-    def __call__(self, index: int, stretches: tuple[FileRange, ...]) -> tuple[Pack, list[Part]]:
-        number = self.first + index
+    def __call__(self, _index: int, numbered: tuple[int, tuple[FileRange, ...]]) -> tuple[int, Pack, list[Part]]:
+        number, stretches = numbered
         with self.workers.writer(number, self.compressor) as writer:
             parts = self.reader.read(number, stretches, writer)
-            return finished(writer), parts
+            return number, finished(writer), parts
 
 
 def finished(writer: ObjectWriter) -> Pack:

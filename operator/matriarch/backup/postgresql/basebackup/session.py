@@ -1,14 +1,12 @@
 """Control the server during a physical backup, from pg_backup_start to pg_backup_stop, in one session.
 
-All server-side state belongs to that session. When it ends for any reason, the server leaves backup mode and drops the
-temporary slot that retains the WAL, so a failed backup leaves nothing behind on the server.
+When the session ends for any reason, the server leaves backup mode, so a failed backup leaves nothing behind there.
 """
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
-import secrets
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from contextlib import asynccontextmanager, contextmanager
@@ -41,7 +39,6 @@ _NEXT_XID = """
 SELECT pg_catalog.pg_snapshot_xmax(s)::text::bigint + pg_catalog.age(pg_catalog.pg_snapshot_xmax(s)::xid)
 FROM pg_catalog.pg_current_snapshot() AS s
 """
-_KEPT = ("reserved", "extended", "unreserved")  # pg_replication_slots.wal_status
 
 
 @dataclass(frozen=True, slots=True)
@@ -72,9 +69,12 @@ async def connected(server: Server) -> AsyncIterator[Session]:
             await session.close(timeout=5)
 
 
-async def begin(session: Session, pgdata: Path, label: str, waits: Callable[[], None] = lambda: None) -> BackupStart:
-    """Check the server, reserve WAL with a slot, and then start backup mode, so that no needed segment is removed.
+async def begin(
+    session: Session, pgdata: Path, label: str, reserve: Callable[[str], Awaitable[None]], waits: Callable[[], None]
+) -> BackupStart:
+    """Check the server, reserve WAL, and then start backup mode, so that no needed segment is removed.
 
+    `reserve` is called with the server's role.
     `waits` is called while a standby that follows a new timeline has no checkpoint on it yet.
 
     Raises Refused (VersionUnsupported, BadSpec, PermissionDenied) or Unavailable (SourceChanged).
@@ -86,7 +86,7 @@ async def begin(session: Session, pgdata: Path, label: str, waits: Callable[[], 
                 f"Physical backups need PostgreSQL 15 or later, but the server runs {facts.version}.",
                 reason=Reason.VERSION_UNSUPPORTED,
             )
-        await asyncio.to_thread(_check_data_directory, pgdata, facts.system_identifier, await _identity(session))
+        await require_data_directory(session, pgdata)
         (init,) = await retry_on_conflict(
             lambda: session.fetch(
                 "SELECT database_block_size AS page, blocks_per_segment AS blocks, bytes_per_wal_segment AS wal, "
@@ -97,16 +97,11 @@ async def begin(session: Session, pgdata: Path, label: str, waits: Callable[[], 
             raise Refused(
                 f"The server's page size is {init['page']} bytes; only {PAGE} is supported.", reason=Reason.BAD_SPEC
             )
-        await retry_on_conflict(
-            lambda: session.fetch(
-                "SELECT pg_catalog.pg_create_physical_replication_slot($1, true, true)",
-                f"matriarch_backup_{secrets.token_hex(4)}",
-            )
-        )
         if facts.role == "standby":
             # The restartpoint may take long. Run separately, it holds no snapshot that a recovery conflict could
             # cancel.
             await _await_restartpoint(session, pgdata, init["wal"], waits)
+        await reserve(facts.role)
         start = await retry_on_conflict(
             lambda: session.fetchval("SELECT pg_catalog.pg_backup_start($1, true)::text", label)
         )
@@ -159,39 +154,19 @@ async def end(session: Session, begun: BackupStart, pgdata: Path) -> BackupStop:
             )
         )
         stop_lsn = parse_lsn(row["lsn"])
-        follows = None
         if begun.facts.role == "standby":
             # A standby returns the LSN of the newest page on disk, which may be far behind its replay position. The
             # backup must contain everything that the standby has shown to clients.
             replayed = parse_lsn(await _replayed(session))
             stop_lsn = max(stop_lsn, replayed)
-            # pg_control shows a new timeline only after the first restartpoint on it. WAL files show it at once.
-            follows = await asyncio.to_thread(wal.timeline_of, pgdata, replayed - 1, begun.segment_size)
+            await require_timeline(begun, pgdata, replayed)
         next_xid = await retry_on_conflict(lambda: session.fetchval(_NEXT_XID))
         facts = await retry_on_conflict(lambda: read_server_facts(session))
-        kept = await retry_on_conflict(
-            lambda: session.fetchval(
-                "SELECT wal_status FROM pg_catalog.pg_replication_slots WHERE slot_name LIKE 'matriarch_backup_%' "
-                "AND active_pid = pg_catalog.pg_backend_pid()"
-            )
-        )
-    if follows is not None and follows != begun.facts.timeline:
-        raise Unavailable(
-            f"The standby switched from timeline {begun.facts.timeline} to {follows} during the backup, so "
-            "the backup was aborted. Try again.",
-            reason=Reason.SOURCE_CHANGED,
-        )
     first = int(_field(row["labelfile"], "START TIMELINE"))
     if facts.role != begun.facts.role or {facts.timeline, first} != {begun.facts.timeline}:
         raise Unavailable(
             f"The server changed from {begun.facts.role} on timeline {begun.facts.timeline} to {facts.role} "
             f"on timeline {facts.timeline} during the backup, so the backup was aborted. Try again.",
-            reason=Reason.SOURCE_CHANGED,
-        )
-    if kept not in _KEPT:
-        raise Unavailable(
-            f"The server did not retain the WAL that the backup needs (slot: {kept}); raise "
-            "max_slot_wal_keep_size or try again.",
             reason=Reason.SOURCE_CHANGED,
         )
     # The tablespace map dates from the start of the backup, so check the directory too.
@@ -200,6 +175,18 @@ async def end(session: Session, begun: BackupStart, pgdata: Path) -> BackupStop:
             "A tablespace was created during the backup; tablespaces are not supported.", reason=Reason.BAD_SPEC
         )
     return BackupStop(stop_lsn, row["labelfile"], next_xid)
+
+
+async def require_timeline(begun: BackupStart, pgdata: Path, end_of_wal: int) -> None:
+    """Raise Unavailable (SourceChanged) if a standby has left the backup's timeline."""
+    # pg_control shows a new timeline only after the first restartpoint on it. WAL files show it at once.
+    follows = await asyncio.to_thread(wal.timeline_of, pgdata, end_of_wal - 1, begun.segment_size)
+    if follows is not None and follows > begun.facts.timeline:
+        raise Unavailable(
+            f"The standby switched from timeline {begun.facts.timeline} to {follows} during the backup, so "
+            "the backup was aborted. Try again.",
+            reason=Reason.SOURCE_CHANGED,
+        )
 
 
 async def retry_on_conflict(ask: Callable[[], Awaitable[T]]) -> T:
@@ -220,9 +207,16 @@ def _field(label: str, name: str) -> str:
     return next((line.partition(": ")[2] for line in label.splitlines() if line.startswith(f"{name}:")), "0")
 
 
-async def _identity(session: Session) -> str:
-    """Return the server's postmaster.pid. Its process ID, directory and start time identify the server uniquely."""
-    return str(await retry_on_conflict(lambda: session.fetchval("SELECT pg_catalog.pg_read_file('postmaster.pid')")))
+async def require_data_directory(session: Session, pgdata: Path) -> None:
+    """Raise Refused (BadSpec) unless the session's server runs on `pgdata`."""
+    # The process ID, directory and start time in postmaster.pid identify a server uniquely.
+    ((system, lock_file),) = await retry_on_conflict(
+        lambda: session.fetch(
+            "SELECT system_identifier::text, pg_catalog.pg_read_file('postmaster.pid') "
+            "FROM pg_catalog.pg_control_system()"
+        )
+    )
+    await asyncio.to_thread(_check_data_directory, pgdata, system, lock_file)
 
 
 def _check_data_directory(pgdata: Path, system: str, lock_file: str) -> None:

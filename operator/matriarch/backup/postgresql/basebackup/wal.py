@@ -16,6 +16,10 @@ _HEADER = struct.Struct("<HHIQIxxxxQII")
 _LONG = 0x0002  # XLP_LONG_HEADER
 
 
+class UnusableWal(Unavailable):
+    """A WAL file that the backup needs is missing or invalid."""
+
+
 def segments(timeline: int, start_lsn: int, stop_lsn: int, segment_size: int) -> tuple[str, ...]:
     """Return the names of the segments that hold the WAL from `start_lsn` up to, but excluding, `stop_lsn`. Pure."""
     first = start_lsn // segment_size
@@ -59,9 +63,9 @@ def find(pgdata: Path, names: tuple[str, ...], system_identifier: str, segment_s
                 head = file.read(_HEADER.size)
             facts = path.stat()
         except OSError as error:
-            raise _unusable_wal_error(name, str(error.strerror)) from error
+            raise unusable_wal_error(name, str(error.strerror)) from error
         if why := find_segment_fault(head, name, facts.st_size, system_identifier, segment_size):
-            raise _unusable_wal_error(name, why)
+            raise unusable_wal_error(name, why)
         found.append(DataFile(f"pg_wal/{name}", facts.st_size, int(facts.st_mtime), 0o600))
     return found
 
@@ -74,12 +78,12 @@ def history(pgdata: Path, timeline: int) -> list[DataFile]:
     try:
         facts = (pgdata / "pg_wal" / name).stat()
     except OSError as error:
-        raise _unusable_wal_error(name, str(error.strerror)) from error
+        raise unusable_wal_error(name, str(error.strerror)) from error
     return [DataFile(f"pg_wal/{name}", facts.st_size, int(facts.st_mtime), 0o600)]
 
 
-def _unusable_wal_error(name: str, why: str) -> Unavailable:
-    return Unavailable(
+def unusable_wal_error(name: str, why: str) -> UnusableWal:
+    return UnusableWal(
         f"The backup was aborted because it cannot use the WAL file {name}: {why}. Try again.",
         reason=Reason.SOURCE_CHANGED,
     )
