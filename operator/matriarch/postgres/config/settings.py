@@ -321,7 +321,8 @@ def slot_limit(volume: int) -> int:
 
     The minimum of four segments lets a member catch up after its Pod restarts under load.
     """
-    return _clamp(volume // 5, 64 * MB, 64 * GB) if volume else 4 * GB
+    largest_setting = (2**31 - 1) * MB  # Some network file systems report exabytes.
+    return _clamp(volume // 5, 64 * MB, largest_setting) if volume else 4 * GB
 
 
 def is_raised_by_floors(parameters: Mapping[str, str], floors: Mapping[str, int]) -> bool:

@@ -151,7 +151,8 @@ def test_wal_summaries_are_off_when_read_only_or_disabled() -> None:
 
 
 @pytest.mark.parametrize(
-    ("volume", "limit"), [(0, 4 * GB), (300 * MB, 64 * MB), (10 * GB, 2 * GB), (900 * GB, 64 * GB)]
+    ("volume", "limit"),
+    [(0, 4 * GB), (300 * MB, 64 * MB), (10 * GB, 2 * GB), (3000 * GB, 600 * GB), (1 << 63, (2**31 - 1) * MB)],
 )
 def test_wal_kept_by_slots_is_capped_by_the_volume(volume: int, limit: int) -> None:
     assert slot_limit(volume) == limit
