@@ -167,7 +167,11 @@ class Api:
             upstream.grant_clone_permit(instance, member.instance)
         if body.get("done"):
             instance.primary.clone_permits.pop(member.instance, None)
-        await instance.server.slots.ensure_slots({slot_name(i): None for i in instance.other_instances})
+        slots: dict[str, int | None] = {slot_name(i): None for i in instance.other_instances}
+        await instance.server.slots.ensure_slots(slots)
+        if body.get("clones") and (status := instance.postgres.status) is not None:
+            # The clone needs no earlier WAL, and its own checkpoint would invalidate a slot that is near the limit.
+            await instance.server.slots.ensure_slots(slots | {slot_name(member.instance): status.position.lsn})
         return {"slot": slot_name(member.instance)}
 
     async def upstream(self, _: web.Request, body: dict[str, Any]) -> dict[str, Any]:

@@ -20,11 +20,12 @@ from contextlib import asynccontextmanager, suppress
 from dataclasses import replace
 from pathlib import Path
 
-from matriarch.agent.postgres import files, tls_files, tools, wal_files
+from matriarch.agent.postgres import files, processes, tls_files, tools, wal_files
 from matriarch.agent.postgres.datadir import DataDirectory
 from matriarch.agent.postgres.facts import CloneProgress, RewindResult
 from matriarch.agent.postgres.handle import DISK, ServerHandle
 from matriarch.agent.postgres.lifecycle import Lifecycle
+from matriarch.agent.postgres.wal_spool import WAL_REMOVED, WalSpool, reserved_space
 from matriarch.agent.postgres.waldump import WalDump
 from matriarch.common.errors import Corrupt, Refused, Unavailable
 from matriarch.common.files import fsync
@@ -145,6 +146,10 @@ SELECT CASE WHEN pg_is_in_recovery() THEN true
 """
 
 
+class CloneOutOfSpace(Unavailable):
+    """The data and the WAL that was written during the copy did not fit on the volume."""
+
+
 class Cloning:
     """Clone and rewind the data directory."""
 
@@ -157,13 +162,23 @@ class Cloning:
         self._pending_checkpoint = ("", 0.0)
 
     async def clone(
-        self, source: Upstream, *, progress: Progress | None = None, keep_old: bool = True, stall: float = 120.0
+        self,
+        source: Upstream,
+        *,
+        progress: Progress | None = None,
+        keep_old: bool = True,
+        stall: float = 120.0,
+        volume: int = 0,
+        delayed: bool = False,
     ) -> None:
         """Replace the data directory with a base backup of `source`, verified against its manifest.
 
         The member's slot must already exist on the source, because it retains the WAL that the clone will request. The
         call can be restarted safely at any point. The current directory is kept until the clone is verified. With
         `keep_old=False`, for volumes that cannot hold both, it is removed first.
+
+        WAL keeps arriving after the call, until the clone streams (see `wal_spool`). `volume` is the size of its volume
+        in bytes. A `delayed` replica relies on its slot instead, because its replay would never catch up.
 
         Raise Refused while a server is running, Unavailable after `stall` seconds without progress, and Corrupt if the
         clone differs from what the source sent.
@@ -179,13 +194,42 @@ class Cloning:
         if not keep_old:
             await self._assert_source_accepts_clone(source, conninfo)
             await files.in_thread(stall, self._remove_data)
+        spool = WalSpool(
+            self._datadir.sibling("spool"),
+            [self._handle.tool("pg_receivewal", for_new_data=True), f"--dbname={conninfo}"],
+            slot=source.slot,
+            reserve=reserved_space(volume),
+            replay_lsn=self._replay_lsn,
+        )
+        self._handle.wal_spool = spool
         async with _removed_if_it_fails(new, stall):
             await self._copy_into(new, source, conninfo, stall, progress)
-        # pg_basebackup has synced all files, so this rename is the commit point of the clone.
+            try:
+                if not delayed:
+                    await spool.start(new / "pg_wal")
+                await _unless_wal_is_lost(self._verify_and_sync(new, source, stall, progress), spool, source)
+            except BaseException:
+                await spool.stop()
+                raise
+        # All files have been synced, so this rename is the commit point of the clone.
         await files.in_thread(DISK, files.rename_durably, new, self._datadir.sibling("ready"))
         self._handle.stream = None
         self._handle.is_primary = False
         await files.in_thread(stall, self._datadir.complete_renames)
+        if not spool.has_backlog:
+            await spool.stop()  # PostgreSQL will ask for the slot at once
+
+    @property
+    def is_catching_up(self) -> bool:
+        """Whether a new clone is still replaying the WAL that arrived before it could stream."""
+        return self._handle.wal_spool is not None and self._handle.wal_spool.is_running
+
+    def _replay_lsn(self) -> int:
+        """Return the start of the segment that is being replayed or awaited, or 0. This needs no connection."""
+        for pid in self._handle.children(processes.is_startup):
+            if segment := processes.wanted_segment(processes.title(pid)):
+                return segment_start(segment)
+        return 0
 
     async def _copy_into(
         self, new: Path, source: Upstream, conninfo: str, stall: float, progress: Progress | None
@@ -195,7 +239,7 @@ class Cloning:
         copy = [
             self._handle.tool("pg_basebackup", for_new_data=True), f"--pgdata={new}", f"--dbname={conninfo}",
             "--wal-method=stream", "--checkpoint=fast", "--no-verify-checksums", "--progress", "--no-password",
-            f"--label=clone of {self._handle.identity.instance}",
+            "--status-interval=1", "--no-sync", f"--label=clone of {self._handle.identity.instance}",
         ]  # fmt: skip
         # Stream through the member's own slot. That advances it to the end of the clone's WAL, instead of leaving it
         # where it was created, possibly hours earlier.
@@ -205,15 +249,39 @@ class Cloning:
         if slot and done.status != 0 and "replication slot" in done.err:
             await files.in_thread(stall, files.remove_tree, new)
             done = await tools.run(copy, stall=stall, on_line=_reporter("copy", progress))
-        if done.status != 0:
-            msg = f"{source.instance} could not be cloned: {done.error_line}"
-            raise Unavailable(msg)
+        if done.status == 0:
+            return
+        if "No space left on device" in done.err:
+            raise CloneOutOfSpace(
+                f"the volume cannot hold a clone of {source.instance} and the WAL that is written during the copy; "
+                "raise spec.storage.size"
+            )
+        if WAL_REMOVED in done.err or await self._is_slot_lost(source, conninfo):
+            raise _wal_lost_error(source)
+        raise Unavailable(f"{source.instance} could not be cloned: {done.error_line}")
+
+    async def _is_slot_lost(self, source: Upstream, conninfo: str) -> bool:
+        """Ask the source, because the client of an invalidated slot sees only that its connection was terminated."""
+        if not source.slot:
+            return False
+        psql = [self._handle.tool("psql"), "-XAt", "--no-password", f"--dbname={conninfo} replication=true"]
+        with suppress(Unavailable):
+            done = await tools.run([*psql, f"--command=READ_REPLICATION_SLOT {source.slot}"], timeout=_ANSWER)
+            return done.out.strip() == "physical||"  # it has no restart LSN
+        return False
+
+    async def _verify_and_sync(self, new: Path, source: Upstream, stall: float, progress: Progress | None) -> None:
         verify = [self._handle.tool("pg_verifybackup", for_new_data=True), "--progress", str(new)]
-        done = await tools.run(verify, stall=stall, on_line=_reporter("verify", progress))
+        done = await tools.run(verify, stall=stall, on_line=_reporter("verify", progress), scans_wal=True)
         if done.status != 0:
             msg = f"the clone of {source.instance} is damaged: {done.error_line}"
             raise Corrupt(msg)
-        await files.in_thread(DISK, mark_wal_unarchived, new)
+        await files.in_thread(_REMOVAL, mark_wal_unarchived, new)
+        # pg_basebackup could sync the files itself, but it receives no WAL while it does.
+        sync = [self._handle.tool("initdb", for_new_data=True), "--sync-only", str(new)]
+        done = await tools.run(sync, timeout=tools.FINAL_STALL_TIMEOUT)
+        if done.status != 0:
+            raise Unavailable(f"the clone of {source.instance} could not be written to disk: {done.error_line}")
 
     async def assert_no_tablespaces(self) -> None:
         """Raise Unavailable if the data directory has tablespaces.
@@ -394,6 +462,32 @@ class Cloning:
         raise Unavailable(msg)
 
 
+async def _unless_wal_is_lost(work: Awaitable[None], spool: WalSpool, source: Upstream) -> None:
+    """Await `work`, but raise Unavailable as soon as the clone can no longer catch up."""
+    if source.restore_command:  # the source's archive has the WAL
+        await work
+        return
+    working = asyncio.ensure_future(work)
+    lost = asyncio.create_task(spool.lost.wait())
+    try:
+        await asyncio.wait([working, lost], return_when=asyncio.FIRST_COMPLETED)
+    finally:
+        working.cancel()
+        lost.cancel()
+        await asyncio.wait([working, lost])
+    if working.cancelled():
+        raise _wal_lost_error(source)
+    working.result()
+
+
+def _wal_lost_error(source: Upstream) -> Unavailable:
+    setting = "max_slot_wal_keep_size" if source.slot else "wal_keep_size and max_slot_wal_keep_size"
+    return Unavailable(
+        f"{source.instance} removed WAL before the clone had received it; check the network and this volume's speed "
+        f"and free space, or raise {setting} there"
+    )
+
+
 @asynccontextmanager
 async def _removed_if_it_fails(new: Path, timeout: float) -> AsyncIterator[None]:
     """Remove the new directory on failure. It may be as large as a complete clone, and the retry needs the space."""
@@ -412,7 +506,7 @@ async def _run_pg_rewind(argv: Sequence[str], stall: float) -> RewindResult:
     file.
     """
     try:
-        done = await tools.run(argv, stall=stall)
+        done = await tools.run(argv, stall=stall, scans_wal=True)
     except Unavailable as e:
         return RewindResult(done=False, reason=str(e))
     if done.status == 0:

@@ -2,7 +2,7 @@
 
 A directory named `pgdata` is always complete. It is built as `pgdata.new`, a finished clone waits as `pgdata.ready`,
 and the directory being replaced is briefly `pgdata.old`. The file `pgdata.rewinding` marks a directory that pg_rewind
-has started to modify.
+has started to modify. `pgdata.spool` receives WAL for a new clone.
 """
 
 from __future__ import annotations
@@ -36,13 +36,14 @@ class DataDirectory:
     async def recover_interrupted(self, *, timeout: float = 600.0) -> None:
         """Finish or undo any operation that a crash interrupted. Call this first after the agent starts.
 
-        If a postmaster has outlived the previous agent, adopt it and change nothing else.
+        If a postmaster has outlived the previous agent, adopt it and leave the data directory as it is.
         """
         await files.in_thread(DISK, self._handle.read_data_version)
-        if await files.in_thread(DISK, self._find_postmaster):
-            return
+        adopted = await files.in_thread(DISK, self._find_postmaster)
         await self.kill_orphaned_tools()
-        await files.in_thread(timeout, self.complete_renames)
+        await files.in_thread(timeout, files.remove_tree, self.sibling("spool"))
+        if not adopted:
+            await files.in_thread(timeout, self.complete_renames)
 
     async def initdb(self, locale: ClusterLocale = _DEFAULT_LOCALE, *, timeout: float = 120.0) -> str:
         """Create an empty data directory and return its system identifier. Raise Refused if one already exists."""
@@ -179,6 +180,7 @@ class DataDirectory:
 
     async def kill_orphaned_tools(self) -> None:
         """Kill the tools that a crashed agent left running, so that two never write to the same directory."""
+        await self._handle.stop_wal_spool()
         for pid in processes.find_orphaned_tools(self._handle.paths.pgdata):
             log.warning("killing process %s, which a previous agent left running", pid)
             stray = processes.read_process(pid)

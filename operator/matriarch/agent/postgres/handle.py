@@ -19,6 +19,7 @@ from matriarch.postgres.version import MAJOR_VERSIONS, VERSIONS, MajorVersion, m
 
 if TYPE_CHECKING:
     from matriarch.agent.postgres.facts import Identity, Paths
+    from matriarch.agent.postgres.wal_spool import WalSpool
     from matriarch.agent.supervisor.client import SupervisorClient
 
 log = logging.getLogger(__name__)
@@ -51,6 +52,7 @@ class ServerHandle:
         self.timeline: int | None = None  # canonical timeline of the newest WAL, as last observed
         self.spec_version = MAJOR_VERSIONS[0]  # the major version of new data directories
         self.data_version: MajorVersion | None = None  # from PG_VERSION, as last read
+        self.wal_spool: WalSpool | None = None  # receives WAL for the latest clone until that streams
 
     @property
     def version(self) -> MajorVersion:
@@ -92,7 +94,13 @@ class ServerHandle:
 
     async def close(self) -> None:
         """Close the agent's own sessions and leave the server running."""
+        await self.stop_wal_spool()
         await self.sessions.close()
+
+    async def stop_wal_spool(self) -> None:
+        if self.wal_spool is not None:
+            await self.wal_spool.stop()
+            self.wal_spool = None
 
     def tool(self, name: str, *, for_new_data: bool = False) -> str:
         """Return the path of a PostgreSQL program. Raise Refused if the image lacks the major version."""
@@ -134,6 +142,8 @@ class ServerHandle:
         server is not reloaded. The file is not fsynced, because every start rewrites it and an election cannot wait for
         the disk.
         """
+        if key is False:
+            await self.stop_wal_spool()
         async with self._stream_lock:
             before = await self.stream_settings()
             wanted = change(before)

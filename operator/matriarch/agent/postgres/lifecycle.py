@@ -158,7 +158,7 @@ class Lifecycle:
         if mode == "fast" and self._handle.postmaster() is not None:
             with suppress(MatriarchError):  # a slow logical consumer would delay a fast stop by a minute
                 await self._logical.terminate_consumers(timeout=1.0)
-        await self._handle.sessions.close()
+        await self._handle.close()
         if self._handle.postmaster() is None:
             return True
         process = self._handle.process

@@ -59,6 +59,11 @@ def cpu_seconds(pid: int) -> float:
     return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
 
 
+def tree_cpu_seconds(pid: int) -> float:
+    """Return the CPU time of a process and its live descendants."""
+    return cpu_seconds(pid) + sum(tree_cpu_seconds(child.pid) for child in children(pid))
+
+
 def context_switches(pid: int) -> int | None:
     """Return the number of context switches of a process that is not runnable.
 
@@ -187,7 +192,7 @@ def is_slot_worker(text: str) -> bool:
 
 
 def find_orphaned_tools(pgdata: Path) -> list[int]:
-    """Return the PIDs of processes that an earlier agent left working on `pgdata` or `pgdata.new`.
+    """Return the PIDs of processes that an earlier agent left working on `pgdata` or its siblings.
 
     These are PostgreSQL's tools, and the server that initdb runs in the new directory, which can outlive initdb.
     """
@@ -201,8 +206,10 @@ def find_orphaned_tools(pgdata: Path) -> list[int]:
             continue
         folders = [word.rpartition("=")[2] for word in argv[1:]]
         tool = argv[0].rpartition("/")[2]
-        if (tool in _WRITERS and str(pgdata) in folders) or (
-            tool in (*_WRITERS, "postgres") and f"{pgdata}.new" in folders
+        if (
+            (tool in _WRITERS and str(pgdata) in folders)
+            or (tool in (*_WRITERS, "postgres") and f"{pgdata}.new" in folders)
+            or (tool == "pg_receivewal" and f"{pgdata}.spool" in folders)
         ):
             found.append(int(entry.name))
     return found + [pid for pid in working_in(pgdata.with_name(f"{pgdata.name}.new")) if pid not in found]

@@ -10,10 +10,11 @@ from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 
+from matriarch.agent.postgres import processes
 from matriarch.common.errors import Unavailable
 
 _KEPT = 64 * 1024  # bytes of output retained for error messages
-_FINAL_STALL_TIMEOUT = 3600.0
+FINAL_STALL_TIMEOUT = 3600.0
 """Stall timeout in seconds after a tool has reported 100%. It then syncs the disk or scans WAL without any output."""
 # pg_basebackup estimates the total in advance, so its last progress line may show 99%. Only that line counts every
 # tablespace as done: `12345/12399 kB (99%), 1/1 tablespace`.
@@ -44,12 +45,14 @@ async def run(
     stall: float | None = None,
     on_line: Callable[[str], None] | None = None,
     stdin: str = "",
+    scans_wal: bool = False,
 ) -> ToolResult:
     """Run `argv` in its own process session, and pass each line of stderr to `on_line`.
 
     Raise Unavailable after `timeout` seconds in total, or after `stall` seconds without a line on stderr
-    (`_FINAL_STALL_TIMEOUT` once the tool has reported completion). On a timeout or cancellation, the program and its
-    children are killed before the call ends.
+    (`FINAL_STALL_TIMEOUT` once the tool has reported completion). On a timeout or cancellation, the program and its
+    children are killed before the call ends. A tool that `scans_wal` prints nothing meanwhile, so it has stalled only
+    if it also uses no CPU.
     """
     process = await asyncio.create_subprocess_exec(
         *argv,
@@ -69,7 +72,7 @@ async def run(
     try:
         async with asyncio.timeout(timeout), asyncio.TaskGroup() as group:
             group.create_task(_collect(process.stdout, out, None, None))
-            group.create_task(_collect(process.stderr, err, stall, on_line))
+            group.create_task(_collect(process.stderr, err, stall, on_line, process.pid if scans_wal else None))
             status = await process.wait()
     except TimeoutError:
         msg = f"{argv[0].rpartition('/')[2]} did not finish within {timeout:g} s and was killed"
@@ -84,21 +87,36 @@ async def run(
     return ToolResult(status, out.decode(errors="replace"), err.decode(errors="replace"))
 
 
+async def _read_line(stream: asyncio.StreamReader) -> bytes:
+    try:
+        return await stream.readuntil(b"\n")
+    except asyncio.IncompleteReadError as error:
+        return error.partial
+    except asyncio.LimitOverrunError as error:
+        return await stream.read(error.consumed or 1)
+
+
 async def _collect(
-    stream: asyncio.StreamReader, kept: bytearray, stall: float | None, on_line: Callable[[str], None] | None
+    stream: asyncio.StreamReader,
+    kept: bytearray,
+    stall: float | None,
+    on_line: Callable[[str], None] | None,
+    watched_pid: int | None = None,
 ) -> None:
+    cpu_seconds = 0.0
     while True:
-        async with asyncio.timeout(stall):
-            try:
-                line = await stream.readuntil(b"\n")
-            except asyncio.IncompleteReadError as error:
-                line = error.partial
-            except asyncio.LimitOverrunError as error:
-                line = await stream.read(error.consumed or 1)
+        try:
+            async with asyncio.timeout(stall):
+                line = await _read_line(stream)
+        except TimeoutError:
+            if watched_pid is None or (used := processes.tree_cpu_seconds(watched_pid)) == cpu_seconds:
+                raise
+            cpu_seconds = used
+            continue
         if not line:
             return
         if stall is not None and _ALL_DONE.search(line):
-            stall = max(stall, _FINAL_STALL_TIMEOUT)
+            stall = max(stall, FINAL_STALL_TIMEOUT)
         kept += line
         del kept[:-_KEPT]
         if on_line is not None:

@@ -348,7 +348,9 @@ class SourceFollower:
             if by_archive:
                 await self.archive.copy(lease.system_identifier, self._progress_in_place)
             else:
-                await instance.server.cloning.clone(self.upstream(), progress=self._progress)
+                await instance.server.cloning.clone(
+                    self.upstream(), progress=self._progress, volume=instance.volume.space.size_bytes
+                )
             self._freshly_copied, self._rewinds = True, Rewinds()
             log.info("cloned from %s as %s", host, instance.me)
         finally:

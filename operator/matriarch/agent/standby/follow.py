@@ -10,6 +10,7 @@ from matriarch.agent.clock import SECOND, boottime
 from matriarch.agent.collations import guard_standby
 from matriarch.agent.election.transitions import log_transition
 from matriarch.agent.instance import Instance
+from matriarch.agent.postgres.clone import CloneOutOfSpace
 from matriarch.agent.postgres.facts import CloneProgress, RewindResult, ServerStatus
 from matriarch.agent.primary import upstream
 from matriarch.agent.primary.switchover_routing import standby_gate_state
@@ -61,6 +62,7 @@ class Follower:
         self._slots_task: asyncio.Task[None] | None = None
         self._ping_task: asyncio.Task[None] | None = None
         self._receives_wal = True
+        self._clone_ran_out_of_space = False
 
     def first_upstream(self, lease: LeaseState) -> Upstream | None:
         """Return the upstream to start with, which is allowed only right after a clone or rewind from it."""
@@ -123,6 +125,10 @@ class Follower:
                 self._slots_task = asyncio.create_task(self._keep_slots(lease.holder))
                 self._ping_task = asyncio.create_task(self._ping_voters(lease))
             return 1.0
+        if instance.standby.following == (lease.holder, address) and instance.server.cloning.is_catching_up:
+            instance.report.reason = "replaying the WAL that was written during the clone"
+            await self._apply_config()
+            return 0.5
         if why := await self._hold_reason(status):
             instance.report.state = "running"
             instance.report.reason = why
@@ -391,19 +397,26 @@ class Follower:
             instance.me = Member(instance.env.instance, made.id)
             instance.standby.following = None
             await instance.sync_heartbeat()
-            await instance.peers.post(
-                holder.instance, "/v1/join", {"member": [instance.me.instance, instance.me.incarnation]}, timeout=5.0
-            )
+            joining = {"member": [instance.me.instance, instance.me.incarnation], "clones": True}
+            await instance.peers.post(holder.instance, "/v1/join", joining, timeout=5.0)
             # Before the first start, replica repair has not requested the primary's report yet.
             source = self.repair.source or await upstream.request_upstream_report(instance, holder)
             await instance.server.cloning.clone(
-                self.upstream(holder, address), progress=self._progress, keep_old=self._clone_fits_beside_data(source)
+                self.upstream(holder, address),
+                progress=self._progress,
+                keep_old=self._clone_fits_beside_data(source),
+                volume=instance.volume.space.size_bytes,
+                delayed=instance.delay > 0,
             )
+            self._clone_ran_out_of_space = False
             self._copied_from = holder
             self.repair.rewinds = Rewinds()  # the failures referred to the old data
             log.info("cloned from %s as %s", holder.instance, instance.me)
             if again:
                 await self.repair.cloned()
+        except CloneOutOfSpace:
+            self._clone_ran_out_of_space = True
+            raise
         except Refused as e:
             raise Unavailable(str(e)) from e
         finally:
@@ -424,6 +437,8 @@ class Follower:
 
     def _clone_fits_beside_data(self, source: PrimaryReport | None) -> bool:
         """Return whether the clone fits beside the existing data, in which case a failed clone loses nothing."""
+        if self._clone_ran_out_of_space:  # the WAL that arrives during the copy cannot be predicted
+            return False
         return source is None or not source.used_bytes or self._instance.volume.space.free_bytes > source.used_bytes
 
     async def _reattach(self) -> None:

@@ -80,6 +80,7 @@ class Following:
         """
         self._handle.require_running("follow an upstream")
         async with files.ends_within(timeout, f"PostgreSQL was not configured to follow {upstream.instance}"):
+            await self._handle.stop_wal_spool()
             if line and (end := await self._end_of_wal()) is not None:
                 await self.drop_abandoned_timelines(end, line, timeout)
             await self._handle.change_stream(
