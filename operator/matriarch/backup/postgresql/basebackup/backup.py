@@ -32,7 +32,7 @@ from matriarch.backup.postgresql.basebackup.pack_plan import DataFile, packs
 from matriarch.backup.postgresql.basebackup.pack_reader import order
 from matriarch.backup.postgresql.basebackup.packing import PackedFiles, PackWorkers
 from matriarch.backup.postgresql.basebackup.page_checksums import PAGE
-from matriarch.backup.postgresql.basebackup.parent import ParentBackup, find_base, summaries_before
+from matriarch.backup.postgresql.basebackup.parent import ParentBackup, find_base, full_backup_needed, summaries_before
 from matriarch.backup.postgresql.basebackup.request import PhysicalBackupRequest
 from matriarch.backup.postgresql.basebackup.session import BackupStart, begin, connected, end, read_control
 from matriarch.backup.postgresql.basebackup.slot import BackupSlot
@@ -134,6 +134,8 @@ async def _backup(request: PhysicalBackupRequest, name: BackupName) -> OpenedMan
             if base is not None and not await asyncio.to_thread(lineage.is_parent_intact, request.store, base.parent):
                 of_it = Lineage(type="full", because=f"{base.parent.body.id} is being deleted.")
                 base = None
+            if base is None and request.incremental_only:
+                raise full_backup_needed(of_it)
             workers = PackWorkers(request, sealing, begun, session.is_closed)
             wal = WalCopier(request, begun, slot, workers)
             async with wal.following():
