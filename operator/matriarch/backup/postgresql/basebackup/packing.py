@@ -119,7 +119,7 @@ class PackWorkers:
         return ObjectWriter(self._request.store, path, context, self._sealing, compressor, estimate=FRAME)
 
     def _compressor(self) -> zstandard.ZstdCompressor:
-        return zstandard.ZstdCompressor(level=self._request.level)
+        return zstandard.ZstdCompressor(level=self._request.level, write_checksum=True)
 
     def _progress(self, count: int) -> None:
         self._check()
