@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import time
+from collections.abc import Sequence
 from contextlib import suppress
 from typing import Any
 
@@ -45,93 +46,146 @@ def _lag_seconds(instance: Instance, status: ServerStatus) -> float:
 
 async def instance_status(instance: Instance) -> dict[str, Any]:
     """Poll PostgreSQL and return the current status, within a few seconds."""
-    status, senders = await _server_state(instance)
-    lease = instance.lease
-    me = instance.me
-    env = instance.env
-    role = "none" if status is None else "replica" if status.in_recovery else "primary"
-    lsn = status.position.lsn if status else 0
-    streaming = status is not None and status.receiver is not None and status.receiver.status == "streaming"
-    streams = [_stream(s, lsn) for s in senders if s.role == STREAM_ROLE]
-    holder = lease.holder if lease else None
-    replayed = status.replayed_lsn if status else 0
-    return {
-        "instance": env.instance,
-        "incarnation": me.incarnation if me else "",
-        "pod_uid": env.pod_uid,
-        "claim_uid": env.claim_uid,
-        "node": env.node,
-        "architecture": node_architecture(),
-        "postgres_version": status.version if status else "",
+    server, senders = await _server_state(instance)
+    role = _role(server)
+    document = {
         "role": role,
+        **_identity_fields(instance),
+        **_agent_fields(instance),
+        **_election_fields(instance),
+        **_server_fields(instance, server, senders),
+        **_role_fields(instance, server, senders),
+    }
+    if instance.report.site and instance.is_holder:
+        document["site"] = instance.report.site
+    document["logical_slots"] = await _logical(instance) if server is not None else []
+    document["warnings"] = await _warnings(instance, role)
+    return document
+
+
+def _role(server: ServerStatus | None) -> str:
+    if server is None:
+        return "none"
+    return "replica" if server.in_recovery else "primary"
+
+
+def _identity_fields(instance: Instance) -> dict[str, Any]:
+    return {
+        "instance": instance.env.instance,
+        "incarnation": instance.me.incarnation if instance.me else "",
+        "pod_uid": instance.env.pod_uid,
+        "claim_uid": instance.env.claim_uid,
+        "node": instance.env.node,
+        "architecture": node_architecture(),
+        "system_identifier": instance.postgres.system_identifier,
+    }
+
+
+def _agent_fields(instance: Instance) -> dict[str, Any]:
+    return {
         "state": instance.busy or instance.report.state,
         "reason": instance.report.reason,
         "ready": is_ready(instance),
-        "door": instance.gate.state if role == "primary" else "closed",
         "door_reason": instance.gate.reason,
         "lets_in": instance.accepts_clients,
-        "indexes": instance.collations.indexes,
         "closed_by": instance.gate.closed_by,
         "told_closed_by": instance.config.closed_by if instance.config else "",
-        "timeline": status.timeline if status else 0,
-        "lsn": format_lsn(lsn),
-        "received_lsn": format_lsn((status.received_lsn or 0) if status else 0),
-        "replayed_lsn": format_lsn(replayed or lsn),
-        "lag_bytes": max(0, lsn - replayed) if role == "replica" else 0,
-        "lag_seconds": _lag_seconds(instance, status) if status and role == "replica" else 0.0,
-        "api_away": instance.leases.api_unavailable,
-        "epoch": lease.epoch if lease else 0,
-        "holder": holder.instance if holder else "",
-        "mode": lease.mode if lease else "alone",
-        "voter": lease is not None and me in lease.voters,
-        "streaming": streaming,
-        "upstream": _upstream(instance, status.receiver.sender_host)
-        if status and status.receiver and streaming
-        else "",
-        "starved_since": _stalled_since(instance) if role == "replica" else None,
-        "lease": encode(lease) if lease else "",
-        "promised": instance.election.promised,
-        "fenced": instance.fencing.fenced_epoch,
-        "confirmed": [[m.instance, m.incarnation] for m in instance.primary.confirmed],
-        "system_identifier": instance.postgres.system_identifier,
         "config_generation": instance.config.generation if instance.config else 0,
-        "pending_restart": {
-            name: {"from": p.running, "to": p.wanted} for name, p in (status.pending_restart if status else {}).items()
-        },
-        "streams": [s for s in streams if s is not None],
-        "relayed": {i: format_lsn(lsn) for i, lsn in instance.primary.relayed_lsns.items()}
-        if role == "primary"
-        else {},
-        **({"site_positions": sites} if role == "primary" and (sites := site_positions(senders)) else {}),
-        "switchover": instance.primary.switchover or None,
+        "indexes": instance.collations.indexes,
         "disk": _disk(instance),
-        "illness": instance.standby.diagnosis,
         "kept_data": list(instance.volume.kept_data),
         "archive": instance.volume.archive,
-        **({"site": instance.report.site} if instance.report.site and instance.is_holder else {}),
-        "logical_slots": await _logical(instance) if status is not None else [],
-        "refusal": instance.election.refusal,
-        "outdated": instance.fencing.stale_reason,
-        "stuck": instance.primary.stuck_reason if role == "primary" else "",
-        "crash": instance.postgres.crash_cause if role != "primary" else "",
+        "illness": instance.standby.diagnosis,
         "slow": instance.primary.slow_cause,
-        "warnings": sorted(
-            (
-                *instance.report.warnings.values(),
-                *(await _slot_warnings(instance) if role == "replica" else ()),
-                *(
-                    (
-                        *instance.primary.bootstrap_warnings,
-                        *instance.primary.sync_commit_warnings,
-                        *instance.primary.xid_age_warnings,
-                        *instance.primary.site_slot_warnings,
-                    )
-                    if role == "primary"
-                    else ()
-                ),
-            )
-        ),
     }
+
+
+def _election_fields(instance: Instance) -> dict[str, Any]:
+    lease = instance.lease
+    return {
+        "api_away": instance.leases.api_unavailable,
+        "lease": encode(lease) if lease else "",
+        "epoch": lease.epoch if lease else 0,
+        "holder": lease.holder.instance if lease and lease.holder else "",
+        "mode": lease.mode if lease else "alone",
+        "voter": lease is not None and instance.me in lease.voters,
+        "promised": instance.election.promised,
+        "refusal": instance.election.refusal,
+        "fenced": instance.fencing.fenced_epoch,
+        "outdated": instance.fencing.stale_reason,
+        "confirmed": [[member.instance, member.incarnation] for member in instance.primary.confirmed],
+        "switchover": instance.primary.switchover or None,
+    }
+
+
+def _server_fields(instance: Instance, server: ServerStatus | None, senders: Sequence[WalSender]) -> dict[str, Any]:
+    """Return what PostgreSQL reported, or empty values if it did not respond."""
+    lsn = server.position.lsn if server else 0
+    streams = [_stream(sender, lsn) for sender in senders if sender.role == STREAM_ROLE]
+    fields: dict[str, Any] = {
+        "postgres_version": "",
+        "timeline": 0,
+        "lsn": format_lsn(lsn),
+        "received_lsn": format_lsn(0),
+        "replayed_lsn": format_lsn(0),
+        "streaming": False,
+        "upstream": "",
+        "streams": [stream for stream in streams if stream is not None],
+        "pending_restart": {},
+    }
+    if server is None:
+        return fields
+
+    fields["postgres_version"] = server.version
+    fields["timeline"] = server.timeline
+    fields["received_lsn"] = format_lsn(server.received_lsn or 0)
+    fields["replayed_lsn"] = format_lsn(server.replayed_lsn or lsn)
+    for name, change in server.pending_restart.items():
+        fields["pending_restart"][name] = {"from": change.running, "to": change.wanted}
+    if server.receiver is not None and server.receiver.status == "streaming":
+        fields["streaming"] = True
+        fields["upstream"] = _upstream(instance, server.receiver.sender_host)
+    return fields
+
+
+def _role_fields(instance: Instance, server: ServerStatus | None, senders: Sequence[WalSender]) -> dict[str, Any]:
+    """Return the fields that only a primary or only a replica fills in."""
+    fields: dict[str, Any] = {
+        "door": "closed",
+        "relayed": {},
+        "stuck": "",
+        "crash": instance.postgres.crash_cause,
+        "lag_bytes": 0,
+        "lag_seconds": 0.0,
+        "starved_since": None,
+    }
+    if server is None:
+        return fields
+
+    if server.in_recovery:
+        fields["lag_bytes"] = max(0, server.position.lsn - server.replayed_lsn)
+        fields["lag_seconds"] = _lag_seconds(instance, server)
+        fields["starved_since"] = _stalled_since(instance)
+    else:
+        fields["door"] = instance.gate.state
+        fields["relayed"] = {name: format_lsn(lsn) for name, lsn in instance.primary.relayed_lsns.items()}
+        fields["stuck"] = instance.primary.stuck_reason
+        fields["crash"] = ""
+        if sites := site_positions(senders):
+            fields["site_positions"] = sites
+    return fields
+
+
+async def _warnings(instance: Instance, role: str) -> list[str]:
+    warnings = list(instance.report.warnings.values())
+    if role == "replica":
+        warnings += await _slot_warnings(instance)
+    if role == "primary":
+        warnings += instance.primary.bootstrap_warnings
+        warnings += instance.primary.sync_commit_warnings
+        warnings += instance.primary.xid_age_warnings
+        warnings += instance.primary.site_slot_warnings
+    return sorted(warnings)
 
 
 def is_ready(instance: Instance) -> bool:

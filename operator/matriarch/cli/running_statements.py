@@ -22,6 +22,7 @@ from matriarch.web.kubernetes import activity as cluster_activity
 T = TypeVar("T")
 
 _QUERY_WIDTH = 80
+_BLOCKERS_SHOWN = 3
 _UNCHANGED = "nothing was changed"
 _UNKNOWN = "the statement may have been cancelled"
 _NO_TEXT = "Query text is hidden. It needs the permission to `get` the Secret <cluster>-insights."
@@ -82,20 +83,30 @@ def cancel(target: AtUrl | InCluster, statement_id: str, *, yes: bool, as_json: 
 
 
 def _table(statements: Sequence[RunningStatement]) -> str:
-    queries = shorten_all([each.query or "-" for each in statements], _QUERY_WIDTH)
-    rows = [
-        (
-            each.instance,
-            str(each.pid),
-            "-" if each.age_seconds is None else duration(each.age_seconds),
-            each.state or "hidden",
-            each.wait_event or "-",
-            ",".join(str(pid or "prepared") for pid in each.blocked_by[:3]) + ",..." * (len(each.blocked_by) > 3)
-            or "-",
-            f"{each.role or '-'}@{each.database or '-'}",
-            each.id or "-",
-            query + " (truncated)" * each.truncated,
-        )
-        for each, query in zip(statements, queries, strict=True)
-    ]
+    queries = shorten_all([statement.query or "-" for statement in statements], _QUERY_WIDTH)
+    rows = [_row(statement, query) for statement, query in zip(statements, queries, strict=True)]
     return terminal.table(("INSTANCE", "PID", "AGE", "STATE", "WAIT", "BLOCKED BY", "SESSION", "ID", "QUERY"), rows)
+
+
+def _row(statement: RunningStatement, query: str) -> tuple[str, ...]:
+    role = statement.role or "-"
+    database = statement.database or "-"
+    return (
+        statement.instance,
+        str(statement.pid),
+        "-" if statement.age_seconds is None else duration(statement.age_seconds),
+        statement.state or "hidden",
+        statement.wait_event or "-",
+        _blockers(statement.blocked_by),
+        f"{role}@{database}",
+        statement.id or "-",
+        f"{query} (truncated)" if statement.truncated else query,
+    )
+
+
+def _blockers(pids: Sequence[int]) -> str:
+    # PostgreSQL reports a prepared transaction as process 0.
+    names = [str(pid or "prepared") for pid in pids[:_BLOCKERS_SHOWN]]
+    if len(pids) > _BLOCKERS_SHOWN:
+        names.append("...")
+    return ",".join(names) or "-"

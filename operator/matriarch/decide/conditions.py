@@ -61,49 +61,87 @@ def readiness_conditions(verdict: Verdict) -> list[Condition]:
 
 def cluster_conditions(facts: ClusterSnapshot, verdict: Verdict, now: datetime) -> list[Condition]:
     """Return the conditions of a DatabaseCluster, except those that other reconcilers write (BackupHealthy)."""
-    found = readiness_conditions(verdict)
+    found = [
+        *readiness_conditions(verdict),
+        _available(facts, verdict),
+        *_replication(facts, now),
+        _kept(facts),
+        _volume_pressure(facts),
+        _volumes_expanded(facts),
+        _pooler(facts) if facts.desired.poolers else None,
+        _primary_slow(facts),
+        _advice(facts),
+        _instance_warnings(facts),
+    ]
+    return [condition for condition in found if condition is not None]
+
+
+def _available(facts: ClusterSnapshot, verdict: Verdict) -> Condition | None:
     if facts.follows:
-        pass  # `decide/replica_cluster/status.py` sets Available for a replica cluster
-    elif facts.serving and (full := writes_stopped(facts)) is not None:
+        return None  # `decide/replica_cluster/status.py` sets Available for a replica cluster
+    if not facts.serving:
+        return Condition("Available", "False", verdict.reason, verdict.message)
+    if (full := writes_stopped(facts)) is not None:
         cause = verdict if verdict.reason in ("VolumeFull", "VolumeGrowing") else full
-        found.append(Condition("Available", "False", cause.reason, cause.message))
-    elif facts.serving and (stuck := not_committing(facts)) is not None:
-        found.append(Condition("Available", "False", stuck.reason, stuck.message))
-    elif facts.serving:
-        found.append(Condition("Available", "True", "PrimaryServes", f"{facts.holder} accepts writes."))
-    else:
-        found.append(Condition("Available", "False", verdict.reason, verdict.message))
+        return Condition("Available", "False", cause.reason, cause.message)
+    if (stuck := not_committing(facts)) is not None:
+        return Condition("Available", "False", stuck.reason, stuck.message)
+    return Condition("Available", "True", "PrimaryServes", f"{facts.holder} accepts writes.")
+
+
+def _replication(facts: ClusterSnapshot, now: datetime) -> list[Condition]:
     lease = facts.lease
-    several = lease is not None and len(facts.desired.instances) > 1
-    if several and lease is not None and lease.opened:
-        found.append(_synchronous(facts))
-    if several and lease is not None and (lease.opened or (facts.follows and lease.holder is not None)):
-        found.append(_healthy(facts, now))
-    if lease is not None and (lost := _lost(facts, lease)) is not None:
+    if lease is None:
+        return []
+    found = []
+    if len(facts.desired.instances) > 1:
+        if lease.opened:
+            found.append(_synchronous(facts))
+        if lease.opened or (facts.follows and lease.holder is not None):
+            found.append(_healthy(facts, now))
+    if (lost := _lost(facts, lease)) is not None:
         found.append(lost)
-    if (kept := _kept(facts)) is not None:
-        found.append(kept)
-    if tight := [i for i in facts.instances if i.agent is not None and i.agent.volume != "ok"]:
-        details = "; ".join(
-            f"{i.name}: its volume is {i.agent.volume if i.agent else ''}{free_space_note(i)}" for i in tight
-        )
-        fix = how_to_add_space(shared_disk=all(i.agent is not None and i.agent.shared_disk for i in tight))
-        found.append(Condition("VolumePressure", "True", "SeeMessage", f"{details}. {fix}."))
+    return found
+
+
+def _volume_pressure(facts: ClusterSnapshot) -> Condition | None:
+    details = []
+    all_share_a_disk = True
+    for instance in facts.instances:
+        if instance.agent is not None and instance.agent.volume != "ok":
+            details.append(f"{instance.name}: its volume is {instance.agent.volume}{free_space_note(instance)}")
+            all_share_a_disk &= instance.agent.shared_disk
+    if not details:
+        return None
+    fix = how_to_add_space(shared_disk=all_share_a_disk)
+    return Condition("VolumePressure", "True", "SeeMessage", f"{'; '.join(details)}. {fix}.")
+
+
+def _volumes_expanded(facts: ClusterSnapshot) -> Condition | None:
     claims = {
-        i.name: i.claim for i in facts.instances if i.name in facts.desired.instances and not is_outdated(facts, i)
+        instance.name: instance.claim
+        for instance in facts.instances
+        if instance.name in facts.desired.instances and not is_outdated(facts, instance)
     }
     if expansion := unfinished_expansion(claims, facts.desired.storage):
-        found.append(Condition("VolumesExpanded", "False", expansion.reason, expansion.message))
-    if facts.desired.poolers:
-        found.append(_pooler(facts))
-    if (slow := _primary_slow(facts)) is not None:
-        found.append(slow)
-    if facts.desired.advice:
-        found.append(Condition("Advice", "True", "ReviewSpec", " ".join(facts.desired.advice)))
-    warnings = [f"{i.name}: {w}" for i in facts.instances if i.agent is not None for w in i.agent.warnings]
-    if warnings:
-        found.append(Condition("InstanceWarnings", "True", "SeeMessage", "; ".join(warnings)[:1024]))
-    return found
+        return Condition("VolumesExpanded", "False", expansion.reason, expansion.message)
+    return None
+
+
+def _advice(facts: ClusterSnapshot) -> Condition | None:
+    if not facts.desired.advice:
+        return None
+    return Condition("Advice", "True", "ReviewSpec", " ".join(facts.desired.advice))
+
+
+def _instance_warnings(facts: ClusterSnapshot) -> Condition | None:
+    warnings = []
+    for instance in facts.instances:
+        if instance.agent is not None:
+            warnings += [f"{instance.name}: {warning}" for warning in instance.agent.warnings]
+    if not warnings:
+        return None
+    return Condition("InstanceWarnings", "True", "SeeMessage", "; ".join(warnings)[:1024])
 
 
 def hibernation_conditions(verdict: Verdict, *, stopped: bool) -> list[Condition]:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass, field
 from datetime import datetime
 from functools import partial
@@ -17,7 +17,7 @@ from matriarch.decide.maintenance.report import TaskResult
 from matriarch.jobs.maintenance_spec import MaintainTask
 from matriarch.maintenance.pace import OutOfTime, Pace
 from matriarch.reports.audit import Audit
-from matriarch.reports.insights import Finding, Inspection
+from matriarch.reports.insights import Finding, Inspection, Value
 
 log = logging.getLogger(__name__)
 
@@ -119,32 +119,47 @@ class Runner:
         if self.task.dry_run:
             result.log("Would check the database for damage.")
             return
-        inspection = await self.database.check_integrity(self.pace.seconds_left)
-        rows = [dict(zip(inspection.columns, row, strict=True)) for row in inspection.rows]
-        passed = dict.fromkeys(str(row["check"]) for row in rows if row["result"] == "ok")
-        result.log(f"Passed: {', '.join(passed) or 'no check'}.")
-        skipped = dict.fromkeys(str(row["detail"]) for row in rows if row["result"] == "skipped" and row["detail"])
-        result.lines += (*inspection.notes, *skipped)
-        reads = {row["result"] for row in rows if row["check"] in _CHECKS_THAT_READ_TABLES}
-        if reads == {"skipped"} or any(row["check"] == "coverage" for row in rows):
-            result.log("Not every table was read. The next run checks again.", "unfinished")
-        elif not reads:
-            result.log("There is no table to read.", "skipped")
-        result.findings += tuple(
-            Finding(
-                "integrity",
-                "critical" if row["result"] == "failed" else "warning",
-                f"{row['check']} {row['object'] or ''}".strip(),
-                f"The check `{row['check']}` found a problem in {row['object'] or 'the database'}: {row['detail']}",
-                "`matriarch inspect integrity` shows the details.",
-                database=str(row["database"]) if row.get("database") else None,
-            )
-            for row in rows
-            if row["result"] in ("failed", "warning")
-        )
+        _report_integrity(await self.database.check_integrity(self.pace.seconds_left), result)
 
     async def _audit(self, result: TaskResult) -> None:
         audit = await self.database.audit()
         result.log(f"Findings in the database: {len(audit.findings)}.")
         result.lines += audit.not_checked
         result.findings += audit.findings
+
+
+def _report_integrity(inspection: Inspection, result: TaskResult) -> None:
+    rows = [dict(zip(inspection.columns, row, strict=True)) for row in inspection.rows]
+    passed = []
+    reasons_for_skipping = []
+    for row in rows:
+        if row["result"] == "ok":
+            passed.append(str(row["check"]))
+        elif row["result"] == "skipped" and row["detail"]:
+            reasons_for_skipping.append(str(row["detail"]))
+        elif row["result"] in ("failed", "warning"):
+            result.findings += (_integrity_finding(row),)
+
+    passed_checks = ", ".join(dict.fromkeys(passed)) or "no check"
+    result.log(f"Passed: {passed_checks}.")
+    result.lines += (*inspection.notes, *dict.fromkeys(reasons_for_skipping))
+
+    table_results = {row["result"] for row in rows if row["check"] in _CHECKS_THAT_READ_TABLES}
+    if table_results == {"skipped"} or any(row["check"] == "coverage" for row in rows):
+        result.log("Not every table was read. The next run checks again.", "unfinished")
+    elif not table_results:
+        result.log("There is no table to read.", "skipped")
+
+
+def _integrity_finding(row: Mapping[str, Value]) -> Finding:
+    check = row["check"]
+    name = row["object"] or ""
+    location = name or "the database"
+    return Finding(
+        id="integrity",
+        severity="critical" if row["result"] == "failed" else "warning",
+        subject=f"{check} {name}".strip(),
+        title=f"The check `{check}` found a problem in {location}: {row['detail']}",
+        fix="`matriarch inspect integrity` shows the details.",
+        database=str(row["database"]) if row.get("database") else None,
+    )

@@ -5,7 +5,7 @@ from __future__ import annotations
 import heapq
 import re
 import uuid
-from collections.abc import Sequence
+from collections.abc import Container, Sequence
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from typing import Literal
@@ -67,23 +67,35 @@ def compare(source: MigrationSource, rows: Sequence[HistoryRow]) -> tuple[Migrat
     """Return the state of every migration that is in the directory or in the history, in order."""
     files = {file.name: file for file in source.files}
     current = [row for row in rows if row.rolled_back_at is None]
-    applied = {row.migration_name: row for row in current if row.finished_at is not None}
+    finished = [row for row in current if row.finished_at is not None]
+    applied = {row.migration_name: row for row in finished}
     failed = {row.migration_name: row for row in current if row.finished_at is None}
+
     names = _in_order(source, {name for name in applied if not _REMOVABLE.match(name)} | failed.keys())
-    once = {name: index for index, name in enumerate(names) if name not in files or files[name].runs_once}
-    newest = max((index for name, index in once.items() if name in applied), default=0)
-    due = _due_again(source, [row for row in current if row.finished_at is not None])
+    run_once = [name for name in names if name not in files or files[name].runs_once]
+    overtaken = _before_last_applied(run_once, applied)
+    due = _due_again(source, finished)
 
     def status(name: str) -> MigrationStatus:
         if name in failed:
             return MigrationStatus(name, "Failed", error=failed[name].logs or _INTERRUPTED)
         if name not in applied or name in due:
-            return MigrationStatus(name, "Pending", out_of_order=once.get(name, newest) < newest)
+            return MigrationStatus(name, "Pending", out_of_order=name in overtaken)
         row = applied[name]
-        state: State = "Missing" if name not in files else "Applied" if files[name].matches(row.checksum) else "Changed"
-        return MigrationStatus(name, state, applied_at=row.finished_at)
+        return MigrationStatus(name, _state_of_applied(files.get(name), row), applied_at=row.finished_at)
 
     return tuple(map(status, names))
+
+
+def _before_last_applied(names: Sequence[str], applied: Container[str]) -> set[str]:
+    last = max((index for index, name in enumerate(names) if name in applied), default=0)
+    return set(names[:last])
+
+
+def _state_of_applied(file: MigrationFile | None, row: HistoryRow) -> State:
+    if file is None:
+        return "Missing"
+    return "Applied" if file.matches(row.checksum) else "Changed"
 
 
 def _in_order(source: MigrationSource, recorded: set[str]) -> list[str]:

@@ -9,7 +9,7 @@ from dataclasses import dataclass, replace
 
 from matriarch.common.errors import Refused
 from matriarch.migrations.allowances import allow_advice
-from matriarch.migrations.drivers.base import Database, JudgesResult
+from matriarch.migrations.drivers.base import Database, JudgesResult, Table
 from matriarch.migrations.foreign_history import ForeignHistory, read_foreign_histories
 from matriarch.migrations.history import HISTORY_TABLES, MARKED_PENDING, HistoryRow, MigrationStatus, State, compare
 from matriarch.migrations.lint import Finding, lint
@@ -54,38 +54,60 @@ class Plan:
 async def read_plan(database: Database, source: MigrationSource) -> Plan:
     """Compare the files with the history and lint the pending ones. Changes nothing. Raises MatriarchError."""
     source.check_engine(database.engine)
-    rows = await database.read_history(HISTORY_TABLES[source.tool])
+    history = await database.read_history(HISTORY_TABLES[source.tool])
+    rows = history or ()
     tables = await database.read_tables()
-    selected = select_files(source, rows or ())
-    migrations = compare(selected, rows or ())
-    pending = {migration.name for migration in migrations if migration.state == "Pending"}
-    files = [file for file in selected.files if file.name in pending]
-    histories = await read_foreign_histories(database, source, tables) if pending else []
-    if {table.label for table in tables} <= {history.table for history in histories if not history.in_own_schema}:
-        # A reset has erased everything that a history in another schema describes.
-        histories = [history for history in histories if history.in_own_schema]
-    unused = {history.table for history in histories if history.is_empty}
-    needs_adoption, warnings = _compare_foreign(source, histories, rows or (), [file.name for file in files])
-    warnings += [f"Migration {file.name}: {file.warning}" for file in files if file.warning]
+
+    selected = select_files(source, rows)
+    migrations = compare(selected, rows)
+    pending_names = {migration.name for migration in migrations if migration.state == "Pending"}
+    pending = [file for file in selected.files if file.name in pending_names]
+    runnable = [file for file in pending if not file.refusal]
+
+    foreign = await _current_foreign_histories(database, source, tables) if pending_names else []
+    needs_adoption, warnings = _compare_foreign(source, foreign, rows, [file.name for file in pending])
+    warnings += [f"Migration {file.name}: {file.warning}" for file in pending if file.warning]
     if database.engine == "sqlite":
-        warnings += _cascade_warnings(source, files)
-    refusals = [*_file_refusals(files), *_renamed(source, files, rows or ())]
-    files = [file for file in files if not file.refusal]
-    findings = await asyncio.to_thread(lint, files, tables, database.engine)
-    if findings and not await _observes_all_effects(database):
-        findings = tuple(replace(finding, blocks=finding.kind == "Destructive") for finding in findings)
+        warnings += _cascade_warnings(source, pending)
+
     return Plan(
         engine=database.engine,
         tool=source.tool,
         migrations=migrations,
-        findings=findings,
+        findings=await _lint_findings(database, runnable, tables),
         invalid_indexes=await database.invalid_indexes(),
-        needs_baseline=rows is None and any(t.schema == database.schema and t.label not in unused for t in tables),
+        needs_baseline=history is None and _has_tables_in_use(database, tables, foreign),
         layout=source.layout,
-        warnings=(*selected.warnings, *warnings, *_session_warnings(files, database.engine)),
-        refusals=(*selected.refusals, *refusals),
+        warnings=(*selected.warnings, *warnings, *_session_warnings(runnable, database.engine)),
+        refusals=(*selected.refusals, *_file_refusals(pending), *_renamed(source, pending, rows)),
         needs_adoption=needs_adoption,
     )
+
+
+async def _current_foreign_histories(
+    database: Database, source: MigrationSource, tables: Sequence[Table]
+) -> list[ForeignHistory]:
+    histories = await read_foreign_histories(database, source, tables)
+    in_other_schemas = {history.table for history in histories if not history.in_own_schema}
+    if all(table.label in in_other_schemas for table in tables):
+        # A reset has erased everything that a history in another schema describes.
+        return [history for history in histories if history.in_own_schema]
+    return histories
+
+
+def _has_tables_in_use(database: Database, tables: Sequence[Table], foreign: Sequence[ForeignHistory]) -> bool:
+    empty_histories = {history.table for history in foreign if history.is_empty}
+    return any(table.schema == database.schema and table.label not in empty_histories for table in tables)
+
+
+async def _lint_findings(
+    database: Database, files: Sequence[MigrationFile], tables: Sequence[Table]
+) -> tuple[Finding, ...]:
+    """Lint the files. Where the guards cannot observe every effect, each destructive statement blocks the deploy."""
+    findings = await asyncio.to_thread(lint, files, tables, database.engine)
+    if not findings or await _observes_all_effects(database):
+        return findings
+    return tuple(replace(finding, blocks=finding.kind == "Destructive") for finding in findings)
 
 
 async def _observes_all_effects(database: Database) -> bool:

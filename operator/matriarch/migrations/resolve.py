@@ -139,21 +139,35 @@ async def adopt(
 
 
 def _choose(histories: Sequence[ForeignHistory], source: MigrationSource, table: str | None) -> ForeignHistory:
-    # Only Drizzle keeps its table in another schema by default. Any other table there may be that of a tenant.
-    usual = [history for history in histories if table or history.in_own_schema or history.tool == "Drizzle"]
-    found = [history for history in usual if table or history.describes(source)]
-    found = [history for history in found if not history.is_empty] or found
-    found = [history for history in found if history.in_own_schema and history.tool == source.layout] or found
+    found = _likeliest(histories if table else _plausible(histories, source), source)
     if len(found) == 1:
-        if found[0].error:
-            raise Refused(f"Cannot read {found[0].table}. {found[0].error}", reason=MigrationReason.DATABASE_REFUSED)
-        return found[0]
+        (history,) = found
+        if history.error:
+            raise Refused(f"Cannot read {history.table}. {history.error}", reason=MigrationReason.DATABASE_REFUSED)
+        return history
+
     if histories:
         names = join_names([f"{history.table} ({history.tool})" for history in histories])
         problem = f"It is unclear which history belongs to these files: {names}."
+    elif table:
+        problem = f"The database has no history table of a known tool named {table}."
     else:
-        problem = f"The database has no history table of a known tool{f' named {table}' if table else ''}."
+        problem = "The database has no history table of a known tool."
     raise _not_resolvable(f"{problem} Name it with --table, or name the last applied migration with --up-to.")
+
+
+def _plausible(histories: Sequence[ForeignHistory], source: MigrationSource) -> list[ForeignHistory]:
+    # Only Drizzle keeps its table in another schema by default. Any other table there may be that of a tenant.
+    in_usual_schema = [history for history in histories if history.in_own_schema or history.tool == "Drizzle"]
+    return [history for history in in_usual_schema if history.describes(source)]
+
+
+def _likeliest(histories: Sequence[ForeignHistory], source: MigrationSource) -> Sequence[ForeignHistory]:
+    """Prefer histories with rows, and among these the one of the files' own tool."""
+    with_rows = [history for history in histories if not history.is_empty]
+    remaining = with_rows or histories
+    of_own_tool = [history for history in remaining if history.in_own_schema and history.tool == source.layout]
+    return of_own_tool or remaining
 
 
 def _names_up_to(source: MigrationSource, last: str) -> set[str]:

@@ -19,6 +19,10 @@ def has_offset(text: str) -> bool:
     return _OFFSET.search(text) is not None
 
 
+def _is_local_time(value: Value) -> bool:
+    return type(value) is str and not has_offset(value)
+
+
 class DateSurvey:
     def __init__(self, kind: ColumnType) -> None:
         self._kind = kind
@@ -36,19 +40,25 @@ class DateSurvey:
 
     def add(self, values: Sequence[Value | None]) -> None:
         types = set(map(type, values))
-        if self._kind.name == "timestamp" and (zone := self._kind.rules.zone) and zone.key != "UTC":
-            self._is_local |= {type(value) is str and not has_offset(value) for value in values if value}
+        zone = self._kind.rules.zone
+        if self._kind.name == "timestamp" and zone and zone.key != "UTC":
+            self._is_local |= {_is_local_time(value) for value in values if value}
         if str in types:
-            texts = [value for value in values if type(value) is str]
-            separators = {text[10:11] for text in texts}
-            self._forms |= {form for mark, form in (("T", "ISO 8601"), (" ", "SQL text")) if mark in separators}
-            if self._kind.name == "timestamptz" and self._kind.rules.zone is None:
-                self.assumes_utc |= not has_offset(texts[0])
+            self._add_texts([value for value in values if type(value) is str])
         if int in types:
             self._forms.add(f"epoch {self._kind.rules.unit or Unit.MILLISECONDS}")
             self._add_numbers([value for value in values if type(value) is int])
         if self._checks_unit and types & {int, float}:
             self._check_unit([value for value in values if isinstance(value, int | float)])
+
+    def _add_texts(self, texts: list[str]) -> None:
+        separators = {text[10:11] for text in texts}  # the character after YYYY-MM-DD
+        if "T" in separators:
+            self._forms.add("ISO 8601")
+        if " " in separators:
+            self._forms.add("SQL text")
+        if self._kind.name == "timestamptz" and self._kind.rules.zone is None:
+            self.assumes_utc |= not has_offset(texts[0])
 
     def _check_unit(self, values: list[float]) -> None:
         if not self._has_old_dates and min(values) < 10**12:

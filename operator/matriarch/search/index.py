@@ -121,17 +121,31 @@ class Index:
     async def write(self, documents: Sequence[Document]) -> None:
         """Index or delete the documents, and record the rejected ones. An invalid row loses its older document."""
         self.version += 1
-        invalid = {d.id: "invalid ID" for d in documents if not 0 < len(d.id.encode()) <= _LONGEST_ID}
-        failed = await self._bulk([d for d in documents if d.id not in invalid], self.version)
-        await self._record_outdated(documents, {each: r.cause for each, r in failed.items() if r.keeps_document})
-        rejected = {each: r.cause for each, r in failed.items() if not r.keeps_document}
-        await self._bulk([Document(each, None) for each in rejected], self.version)
-        rejected |= {d.id: "too large" for d in documents if d.is_too_large}
-        rejected |= {d.id: invalid[d.id] for d in documents if d.id in invalid and d.body}
-        for each, cause in list(rejected.items())[:10]:
-            log.warning("document %r was rejected: %s", each[:_LONGEST_ID], cause)
-        listed = set(self.state.rejected) - {d.id[:_LONGEST_ID] for d in documents}
-        listed |= {each[:_LONGEST_ID] for each in rejected}
+        failures = await self._bulk(list(filter(_has_valid_id, documents)), self.version)
+
+        # Both map a document's ID to the cause.
+        outdated = {}
+        rejected = {}
+        for document_id, failure in failures.items():
+            if failure.keeps_document:
+                outdated[document_id] = failure.cause
+            else:
+                rejected[document_id] = failure.cause
+        await self._record_outdated(documents, outdated)
+        await self._bulk([Document(document_id, None) for document_id in rejected], self.version)
+
+        for document in documents:
+            if document.body and not _has_valid_id(document):
+                rejected[document.id] = "invalid ID"
+            elif document.is_too_large:
+                rejected[document.id] = "too large"
+        await self._record_rejected(documents, rejected)
+
+    async def _record_rejected(self, documents: Sequence[Document], rejected: dict[str, str]) -> None:
+        for document_id, cause in list(rejected.items())[:10]:
+            log.warning("document %r was rejected: %s", document_id[:_LONGEST_ID], cause)
+        listed = set(self.state.rejected) - {document.id[:_LONGEST_ID] for document in documents}
+        listed |= {document_id[:_LONGEST_ID] for document_id in rejected}
         if listed != set(self.state.rejected) and not self.state.more_rejected:
             self.state.rejected = tuple(sorted(listed)[:MOST_REJECTED])
             self.state.more_rejected = len(listed) > MOST_REJECTED
@@ -209,6 +223,10 @@ class Index:
 
     def _taken(self, cause: str) -> Refused:
         return Refused(f"Index {self._config.index} {cause}. Choose another target.index.", reason="IndexTaken")
+
+
+def _has_valid_id(document: Document) -> bool:
+    return 0 < len(document.id.encode()) <= _LONGEST_ID
 
 
 def _action(document: Document, version: int) -> bytes:

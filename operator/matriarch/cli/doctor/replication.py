@@ -66,25 +66,40 @@ def check_replication(facts: ReplicationFacts) -> list[Check]:
     if facts.pending_restart:
         step = f"matriarch restart {facts.cluster}" if facts.cluster else "Restart PostgreSQL."
         found.append(Check("settings", "warn", f"Changes wait for a restart: {listed(facts.pending_restart)}.", step))
-    replicas = [node for node in facts.nodes if node.is_replica]
-    lag = max((node.lag_bytes or 0 for node in replicas), default=0)
-    passed = {
-        "network": f"Connected replicas: {listed(node.name for node in replicas)}." if replicas else None,
-        "settings": "No setting needs attention." if facts.nodes else None,
-        "sync": f"The largest lag is {size(lag)}{facts.lag_age}." if replicas else None,
-        "nodes": f"Healthy: {listed(node.name for node in facts.nodes)}." if facts.nodes else None,
-    }
-    skipped = "There is no replica." if facts.nodes else "No node has reported its state."
-    if stale_status.CONDITION in facts.conditions:
-        passed = dict.fromkeys(passed)
-        skipped = "The status is stale."
+
+    details = _details_of_passed_checks(facts)
     checks = []
-    for name, detail in passed.items():
-        own = [check for check in found if check.name == name]
-        checks += or_pass(name, own, detail) if detail else own or [Check(name, "skip", skipped)]
+    for name in ("network", "settings", "sync", "nodes"):
+        problems = [check for check in found if check.name == name]
+        if name in details:
+            checks += or_pass(name, problems, details[name])
+        else:
+            checks += problems or [Check(name, "skip", _reason_to_skip(facts))]
     if facts.last_failover:
         checks.append(Check("failover", "pass", facts.last_failover))
     return checks
+
+
+def _details_of_passed_checks(facts: ReplicationFacts) -> dict[str, str]:
+    """Return what each check reports if it finds no problem. A check that lacks the facts to pass is left out."""
+    if not facts.nodes or stale_status.CONDITION in facts.conditions:
+        return {}
+    node_names = listed(node.name for node in facts.nodes)
+    details = {"settings": "No setting needs attention.", "nodes": f"Healthy: {node_names}."}
+
+    replicas = [node for node in facts.nodes if node.is_replica]
+    if replicas:
+        replica_names = listed(node.name for node in replicas)
+        lag = max(node.lag_bytes or 0 for node in replicas)
+        details["network"] = f"Connected replicas: {replica_names}."
+        details["sync"] = f"The largest lag is {size(lag)}{facts.lag_age}."
+    return details
+
+
+def _reason_to_skip(facts: ReplicationFacts) -> str:
+    if stale_status.CONDITION in facts.conditions:
+        return "The status is stale."
+    return "There is no replica." if facts.nodes else "No node has reported its state."
 
 
 def _condition_checks(facts: ReplicationFacts) -> Iterator[Check]:

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from dataclasses import dataclass
+from datetime import datetime
 from typing import Any
 
 from matriarch.api.cluster.objectives import seconds
@@ -62,28 +64,51 @@ def _status(found: Compliance, rpo: int | None, rto: int | None) -> dict[str, An
 
 
 def objective_facts(context: BackupContext) -> ObjectiveFacts:
-    asked = context.cluster.spec.objectives if context.cluster is not None else None
-    lost = _lost(context)
-    good = [b for b in context.own if is_good_backup(b) and (b["status"].get("store") or {}).get("name") not in lost]
-    cluster = context.cluster
-    conditions = {c.type: c.status for c in cluster.status.conditions} if cluster is not None else {}
-    archive = cluster.status.wal_archive if cluster is not None else None
-    bases = archive_bases.find(context)
+    objectives = None
+    archive = None
+    conditions = {}
+    if context.cluster is not None:
+        objectives = context.cluster.spec.objectives
+        archive = context.cluster.status.wal_archive
+        conditions = {condition.type: condition.status for condition in context.cluster.status.conditions}
+
+    lost_stores = _lost(context)
     has_gap = conditions.get(wal_gaps.TYPE) == "False"
+    drills = [_measured(schedule) for schedule in context.schedules]
+    schedules_with_drills = [schedule for schedule in context.schedules if "drill" in schedule["spec"]]
     return ObjectiveFacts(
         now=context.now,
-        rpo=seconds(asked.rpo) if asked is not None and asked.rpo else None,
-        rto=seconds(asked.rto) if asked is not None and asked.rto else None,
-        covered_until=max((begun for b in good if (begun := status_time(b, "startedAt")) is not None), default=None),
-        archive=has_gap or (bases is not None and bool(bases["backups"]) and bases["store"] not in lost),
+        rpo=seconds(objectives.rpo) if objectives and objectives.rpo else None,
+        rto=seconds(objectives.rto) if objectives and objectives.rto else None,
+        covered_until=_start_of_newest_backup(context, lost_stores),
+        archive=has_gap or _has_base_backup(context, lost_stores),
         archive_works=conditions.get("ArchivingWal") == "True" and not has_gap,
-        archive_waits=(archive.oldest_pending_seconds if archive is not None else None) or 0,
-        drills=tuple(m for s in context.schedules if (m := _measured(s)) is not None),
+        archive_waits=(archive.oldest_pending_seconds or 0) if archive else 0,
+        drills=tuple(drill for drill in drills if drill is not None),
         has_unrestorable=any(map(is_unrestorable, context.own)),
-        lost=min(lost, default=None),
-        schedule=min((s["metadata"]["name"] for s in context.schedules), default=None),
-        drill_schedule=min((s["metadata"]["name"] for s in context.schedules if "drill" in s["spec"]), default=None),
+        lost=min(lost_stores, default=None),
+        schedule=_first_name(context.schedules),
+        drill_schedule=_first_name(schedules_with_drills),
     )
+
+
+def _start_of_newest_backup(context: BackupContext, lost_stores: set[str]) -> datetime | None:
+    starts = []
+    for backup in filter(is_good_backup, context.own):
+        store = backup["status"].get("store") or {}
+        started = status_time(backup, "startedAt")
+        if started is not None and store.get("name") not in lost_stores:
+            starts.append(started)
+    return max(starts, default=None)
+
+
+def _has_base_backup(context: BackupContext, lost_stores: set[str]) -> bool:
+    bases = archive_bases.find(context)
+    return bases is not None and bool(bases["backups"]) and bases["store"] not in lost_stores
+
+
+def _first_name(schedules: Iterable[Object]) -> str | None:
+    return min((schedule["metadata"]["name"] for schedule in schedules), default=None)
 
 
 def _lost(context: BackupContext) -> set[str]:

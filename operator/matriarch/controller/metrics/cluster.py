@@ -21,25 +21,42 @@ class ClusterMetrics(NamedTuple):
 
 def cluster_gauges(resource: Mapping[str, Any]) -> ClusterMetrics:
     """Return the metrics of a DatabaseCluster. Unknown values are omitted."""
-    spec = resource.get("spec") or {}
     status = resource.get("status") or {}
-    conditions = tuple((c["type"], c["status"], c["reason"]) for c in status.get("conditions") or ())
-    if hibernates := any(kind == "Hibernated" for kind, _, _ in conditions):  # an intended stop must raise no alert
-        conditions = tuple(condition for condition in conditions if condition[0] != "Available")
-    epoch = (status.get("leadership") or {}).get("epoch")
-    gauges = {"matriarch_cluster_new": float(_is_new(status, epoch, conditions))}
-    if created := (resource.get("metadata") or {}).get("creationTimestamp"):
+    reported = status.get("conditions") or ()
+    hibernates = any(condition["type"] == "Hibernated" for condition in reported)
+    if hibernates:  # an intended stop must raise no alert
+        reported = [condition for condition in reported if condition["type"] != "Available"]
+    conditions = tuple((condition["type"], condition["status"], condition["reason"]) for condition in reported)
+
+    gauges = {"matriarch_cluster_new": float(_is_new(status, _epoch(status), conditions))}
+    metadata = resource.get("metadata") or {}
+    if created := metadata.get("creationTimestamp"):
         gauges["matriarch_cluster_creation_timestamp_seconds"] = datetime.fromisoformat(created).timestamp()
     if topology := status.get("topology"):  # the members report their instances themselves
-        return ClusterMetrics(conditions, gauges | _topology_gauges(topology) | _comparison_gauges(status))
-    gauges["matriarch_cluster_instances_ready"] = float(status.get("readyInstances") or 0)
-    if (wanted := spec.get("instances")) is not None:
-        gauges["matriarch_cluster_instances_wanted"] = 0.0 if hibernates else float(wanted)
-    if epoch is not None:
+        gauges |= _topology_gauges(topology) | _comparison_gauges(status)
+    else:
+        gauges |= _instance_gauges(resource.get("spec") or {}, status, hibernates=hibernates)
+    return ClusterMetrics(conditions, gauges)
+
+
+def _epoch(status: Mapping[str, Any]) -> int | None:
+    leadership = status.get("leadership") or {}
+    return leadership.get("epoch")
+
+
+def _instance_gauges(spec: Mapping[str, Any], status: Mapping[str, Any], *, hibernates: bool) -> dict[str, float]:
+    gauges = {"matriarch_cluster_instances_ready": float(status.get("readyInstances") or 0)}
+    if (instances := spec.get("instances")) is not None:
+        gauges["matriarch_cluster_instances_wanted"] = 0.0 if hibernates else float(instances)
+    if (epoch := _epoch(status)) is not None:
         gauges["matriarch_cluster_epoch"] = float(epoch)
-    gauges["matriarch_cluster_monitoring_enabled"] = float((spec.get("monitoring") or {}).get("enabled") is not False)
-    late = {d["instance"] for d in (spec.get("replication") or {}).get("delayed") or ()}  # these lag on purpose
-    return ClusterMetrics(conditions, gauges | lag_gauges(status, late))
+
+    monitoring = spec.get("monitoring") or {}
+    gauges["matriarch_cluster_monitoring_enabled"] = float(monitoring.get("enabled") is not False)
+
+    replication = spec.get("replication") or {}
+    delayed = {replica["instance"] for replica in replication.get("delayed") or ()}  # these lag on purpose
+    return gauges | lag_gauges(status, delayed)
 
 
 def lag_gauges(status: Mapping[str, Any], delayed: Container[str]) -> dict[str, float]:

@@ -8,6 +8,7 @@ suitable. The backup engine checks again, because the instance may have changed 
 
 from __future__ import annotations
 
+import math
 from collections.abc import Iterable
 from dataclasses import dataclass
 
@@ -47,37 +48,54 @@ def choose(candidates: Iterable[SourceCandidate], *, number: int, primary: bool,
     `number` is how many replicas must acknowledge each commit. If no more voters than that are ready, a slow one slows
     every commit. `primary` means that the Backup requests the primary.
     """
-    there = tuple(candidates)
-    fit = [c for c in there if c.ready and c.claim and c.shared]
-    spare = sum(1 for c in there if c.ready and c.voter and c.role == "replica") > number
-    replicas = sorted(
-        (not c.near, c.voter and not spare, c.lag_bytes if c.lag_bytes is not None else 1 << 62, c.name)
-        for c in fit
-        if c.role == "replica" and not c.delayed and (c.lag_seconds or 0.0) <= MAX_LAG
-    )
-    leaders = [c.name for c in fit if c.role == "primary"]
-    order = leaders if primary else [name for *_, name in replicas] + leaders
-    if not primary and len(replicas) > 1 and replicas[0][0] and any(c.near for c in fit if c.role == "primary"):
+    instances = tuple(candidates)
+    primaries = [instance for instance in instances if instance.role == "primary" and _is_readable(instance)]
+    replicas = [] if primary else _ranked_replicas(instances, number)
+
+    order = replicas + primaries
+    if replicas and not replicas[0].near and any(instance.near for instance in primaries):
         # One attempt shows whether the volumes can move or are bound to nodes. If they are bound, only the primary
         # shares a node with the store.
-        order = [order[0], *leaders, *order[1 : -len(leaders)]]
-    if order:
-        return order[(attempt - 1) % len(order)]
-    return _why(there, primary=primary)
+        order = [replicas[0], *primaries, *replicas[1:]]
+    if not order:
+        return _explain_no_source(instances, primary=primary)
+    return order[(attempt - 1) % len(order)].name
 
 
-def _why(there: tuple[SourceCandidate, ...], *, primary: bool) -> Verdict:
-    wanted = [c for c in there if c.ready and c.claim and (c.role == "primary" or not primary)]
-    if wanted and not any(c.shared for c in wanted):
+def _is_readable(instance: SourceCandidate) -> bool:
+    return instance.ready and instance.claim and instance.shared
+
+
+def _is_current(replica: SourceCandidate) -> bool:
+    return not replica.delayed and (replica.lag_seconds or 0.0) <= MAX_LAG
+
+
+def _ranked_replicas(instances: tuple[SourceCandidate, ...], required_voters: int) -> list[SourceCandidate]:
+    """Return the suitable replicas, best first."""
+    replicas = [instance for instance in instances if instance.role == "replica"]
+    ready_voters = sum(replica.ready and replica.voter for replica in replicas)
+
+    def rank(replica: SourceCandidate) -> tuple[bool, bool, float, str]:
+        would_slow_commits = replica.voter and ready_voters <= required_voters
+        lag = math.inf if replica.lag_bytes is None else replica.lag_bytes
+        return not replica.near, would_slow_commits, lag, replica.name
+
+    return sorted((replica for replica in replicas if _is_readable(replica) and _is_current(replica)), key=rank)
+
+
+def _explain_no_source(instances: tuple[SourceCandidate, ...], *, primary: bool) -> Verdict:
+    ready = [instance for instance in instances if instance.ready and instance.claim]
+    if primary:
+        ready = [instance for instance in ready if instance.role == "primary"]
+    if ready and not any(instance.shared for instance in ready):
         return Verdict.stalled(
             "VolumeNotShared",
-            f"The volume of {wanted[0].name} can be mounted by only one Pod (ReadWriteOncePod), but a "
+            f"The volume of {ready[0].name} can be mounted by only one Pod (ReadWriteOncePod), but a "
             "physical backup reads it from a second Pod: take a logical backup, or give the instances "
             "ReadWriteOnce volumes.",
         )
-    what = "the primary is" if primary else "neither an up-to-date replica nor the primary is"
-    verb = "not ready" if primary else "ready"
+    cause = "the primary is not ready" if primary else "neither an up-to-date replica nor the primary is ready"
     return Verdict.working(
         OperationState.NO_MEMBER,
-        f"A physical backup reads the files of an instance, but {what} {verb}.",
+        f"A physical backup reads the files of an instance, but {cause}.",
     )

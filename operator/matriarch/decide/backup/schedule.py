@@ -150,21 +150,39 @@ def _prune(facts: ScheduleFacts, runs: list[Run]) -> tuple[str, ...]:
     The newest complete Backup is always kept, because users and Restores refer to it by name. A failed Backup is kept
     until there is a newer run, because conditions and alerts depend on it.
     """
+    expired_ids = set(facts.retention_run.deleted) if facts.retention_run else set()
+    surplus = _surplus_complete(runs, facts.keep_complete, expired_ids)
+    surplus += _surplus_failed(runs, facts.keep_failed, expired_ids)
+    surplus.sort(key=lambda run: (run.scheduled, run.name))
+
+    names = [run.name for run in surplus]
+    names += sorted(name for backup_id, name in facts.other_backups.items() if backup_id in expired_ids)
+    return tuple(names)
+
+
+def _surplus_complete(runs: list[Run], keep: int, expired_ids: set[str]) -> list[Run]:
     complete = [run for run in runs if run.phase is RunPhase.COMPLETE]
-    proven = next((run for run in reversed(complete) if run.proven), None)
+    newest_proven = next((run for run in reversed(complete) if run.proven), None)
     # Retention learns from the Backup resources which backups are pinned and which one a restore has verified.
-    counted = [run for run in complete if not run.pinned and run is not proven]
+    counted = [run for run in complete if not run.pinned and run is not newest_proven]
+    beyond_limit = _without_newest(counted, max(1, keep))
+    expired = [run for run in _without_newest(complete, 1) if run.backup_id in expired_ids]
+    return beyond_limit + [run for run in expired if run not in beyond_limit]
+
+
+def _surplus_failed(runs: list[Run], keep: int, expired_ids: set[str]) -> list[Run]:
     failed = [run for run in runs if run.phase is RunPhase.FAILED and not run.pinned]  # a Suspect backup has data too
-    gone = set(facts.retention_run.deleted) if facts.retention_run else set()
-    over = counted[: max(0, len(counted) - max(1, facts.keep_complete))]
-    over += [run for run in complete[:-1] if run.backup_id in gone and run not in over]
     # A read-only store cannot record a failed restore, so the resource stays for as long as its data.
-    over += [run for run in failed if run.unrestorable and run.backup_id in gone]
-    failed = [run for run in failed if not run.unrestorable]
-    newest_failed = bool(failed) and [run for run in runs if run.phase is not RunPhase.ACTIVE][-1] is failed[-1]
-    over += failed[: max(0, len(failed) - max(facts.keep_failed, int(newest_failed)))]
-    others = sorted(name for backup_id, name in facts.other_backups.items() if backup_id in gone)
-    return (*(run.name for run in sorted(over, key=lambda run: (run.scheduled, run.name))), *others)
+    expired = [run for run in failed if run.unrestorable and run.backup_id in expired_ids]
+    counted = [run for run in failed if not run.unrestorable]
+    finished = [run for run in runs if run.phase is not RunPhase.ACTIVE]
+    if counted and counted[-1] is finished[-1]:
+        keep = max(1, keep)
+    return expired + _without_newest(counted, keep)
+
+
+def _without_newest(runs: list[Run], count: int) -> list[Run]:
+    return runs[: max(0, len(runs) - count)]
 
 
 def _retention_after(facts: ScheduleFacts, runs: list[Run]) -> str | None:

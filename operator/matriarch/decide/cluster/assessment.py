@@ -31,21 +31,12 @@ STREAMS_WITHIN = timedelta(minutes=1)
 def assess(facts: ClusterSnapshot, memory: SavedState, under_way: Verdict | None, now: datetime) -> Verdict:
     """Return the cluster's verdict. `under_way` describes what the plan is doing to a serving cluster."""
     lease = facts.lease
-    desired = facts.desired
-    forced = lease is not None and lease.loss is not None and lease.loss.forced
-    promoted = lease is not None and lease.site is not None and lease.epoch > 1 and not facts.serving
-    if lease is None or not (lease.opened or facts.follows or forced or promoted):
+    if lease is None or _is_being_created(facts, lease):
         return Verdict.working("Creating", _creating(facts))
     if not facts.serving:
         if under_way is not None and under_way.reason == "SwitchingOver":
             return under_way
-        outage = _not_serving(facts, memory, now)
-        is_restarting = outage.standing is Readiness.WORKING and outage.reason in (
-            "Starting",
-            "DoorClosed",
-            "FailingOver",
-        )
-        return (writes_stopped(facts) if is_restarting else None) or outage
+        return _outage(facts, memory, now)
     if (full := writes_stopped(facts)) is not None:
         return full
     if under_way is not None:
@@ -55,11 +46,37 @@ def assess(facts: ClusterSnapshot, memory: SavedState, under_way: Verdict | None
     if facts.closed_for:
         message = f"Clients are refused while {facts.closed_for} replaces the data."
         return Verdict.working("Restoring", message)
-    left = [i.name for i in facts.instances if i.name not in desired.instances and (i.pod or i.claim)]
-    keeping = [
-        i.name for i in facts.instances if i.name in left and i.pod and terminating_pvcs.keeps_replaced(lease, i)
-    ]
-    if silent := [name for name in keeping if (found := facts.get(name)) is None or found.agent is None]:
+    return _scaling_down(facts, lease) or _readiness(facts)
+
+
+def _is_being_created(facts: ClusterSnapshot, lease: LeaseState) -> bool:
+    was_forced = lease.loss is not None and lease.loss.forced
+    was_promoted = lease.site is not None and lease.epoch > 1 and not facts.serving
+    return not (lease.opened or facts.follows or was_forced or was_promoted)
+
+
+def _outage(facts: ClusterSnapshot, memory: SavedState, now: datetime) -> Verdict:
+    """Explain why no primary serves. A full volume is reported instead of the restarts that it causes."""
+    outage = _not_serving(facts, memory, now)
+    if outage.standing is Readiness.WORKING and outage.reason in ("Starting", "DoorClosed", "FailingOver"):
+        return writes_stopped(facts) or outage
+    return outage
+
+
+def _scaling_down(facts: ClusterSnapshot, lease: LeaseState) -> Verdict | None:
+    left = []
+    keeping = []
+    silent = []
+    for instance in facts.instances:
+        if instance.name in facts.desired.instances or not (instance.pod or instance.claim):
+            continue
+        left.append(instance.name)
+        if instance.pod and terminating_pvcs.keeps_replaced(lease, instance):
+            keeping.append(instance.name)
+            if instance.agent is None:
+                silent.append(instance.name)
+
+    if silent:
         objects = " ".join(f"pvc/{name} pod/{name}" for name in silent)
         message = (
             f"{', '.join(silent)} may have data that an in-place Restore replaced, and does not answer. If "
@@ -74,6 +91,12 @@ def assess(facts: ClusterSnapshot, memory: SavedState, under_way: Verdict | None
         return Verdict.working(OperationState.SCALING, message)
     if left:
         return Verdict.working(OperationState.SCALING, f"Removing {', '.join(left)}.{_held(facts, lease, left)}")
+    return None
+
+
+def _readiness(facts: ClusterSnapshot) -> Verdict:
+    """Return the verdict for a cluster that serves, and on which no operation is under way."""
+    desired = facts.desired
     behind = [i for i in facts.instances if i.name in desired.instances and not is_instance_ready(i)]
     if behind:
         details = "; ".join(f"{i.name}: {describe(i)}" for i in behind)

@@ -9,7 +9,7 @@ instance whose PVC was deleted is replaced like an outdated one, once other inst
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from datetime import datetime, timedelta
 
@@ -96,46 +96,68 @@ def replace_broken_pods(facts: ClusterSnapshot, now: datetime, *, waits: bool = 
     `waits` means that only an operator upgrade made the Pods outdated, and that other clusters go first. A restarting
     container then keeps its old image, rather than getting a new one that may not even exist.
     """
-    mine = [i for i in facts.instances if i.name in facts.desired.instances and outdated(facts, i)]
-    mine = [i for i in mine if not terminating_pvcs.must_keep_pod(facts, i)]
-    found: list[Action] = [
-        DeletePod(i.name, i.pod.uid, "its volume became read-only, and a new Pod remounts it")
-        for i in facts.instances
-        if i.pod is not None and not i.pod.terminating and i.agent is not None and i.agent.read_only
-        if _unready_for(i, REMOUNTED_AFTER, now) and not terminating_pvcs.must_keep_pod(facts, i)
-    ]
-    found += [
-        DeletePod(i.name, i.pod.uid, "it was killed, and the restart back-off would take minutes", replaced=True)
-        for i in facts.instances
-        if i.pod is not None and i.pod.killed and not i.pod.terminating and i.name in facts.desired.instances
-        if i.pod.created is not None and now - i.pod.created >= KILLED_AGAIN
-        if facts.serving
-        and i.name != facts.holder
-        and not outdated(facts, i)
-        and not terminating_pvcs.must_keep_pod(facts, i)
-    ]
-    doubtful = any(
-        i.pod is not None and not i.pod.running and i.name in facts.desired.instances and not outdated(facts, i)
-        for i in facts.instances
-    )
+    replaceable = [instance for instance in facts.instances if not terminating_pvcs.must_keep_pod(facts, instance)]
+    desired = [instance for instance in replaceable if instance.name in facts.desired.instances]
+    deletions = [*_replace_read_only(replaceable, now), *_replace_killed(facts, desired, now)]
     if waits and facts.tried_by:
-        mine = []  # the image may not even exist
-    patient = doubtful or waits
-    for i in mine:
-        if i.pod is not None and not i.pod.running and not (patient and i.pod.node and not _given_up(i, now)):
-            why = f"it could not start ({i.pod.waiting or 'not running'}) and is out of date"
-            found.append(DeletePod(i.name, i.pod.uid, why, replaced=waits))
-    copies = any(_may_be_copying(i, now) for i in facts.instances)
-    for i in mine:
-        if found or i.pod is None or i.pod.ready or _serves(i):
+        return deletions  # the new image may not even exist
+
+    out_of_date = [instance for instance in desired if outdated(facts, instance)]
+    deletions += _replace_stopped(facts, out_of_date, now, waits=waits)
+    return deletions or _replace_first_unready(facts, out_of_date, now)
+
+
+def _replace_read_only(instances: Sequence[Instance], now: datetime) -> Iterator[DeletePod]:
+    for instance in instances:
+        pod = instance.pod
+        if pod is None or pod.terminating or instance.agent is None:
             continue
-        if _may_be_copying(i, now):
+        if instance.agent.read_only and _unready_for(instance, REMOUNTED_AFTER, now):
+            yield DeletePod(instance.name, pod.uid, "its volume became read-only, and a new Pod remounts it")
+
+
+def _replace_killed(facts: ClusterSnapshot, instances: Sequence[Instance], now: datetime) -> Iterator[DeletePod]:
+    for instance in instances:
+        pod = instance.pod
+        if pod is None or not pod.killed or pod.terminating:
             continue
-        if i.name == facts.holder and copies and i.agent is not None and i.agent.role == "primary":
+        if pod.created is None or now - pod.created < KILLED_AGAIN:
+            continue
+        if facts.serving and instance.name != facts.holder and not outdated(facts, instance):
+            cause = "it was killed, and the restart back-off would take minutes"
+            yield DeletePod(instance.name, pod.uid, cause, replaced=True)
+
+
+def _replace_stopped(
+    facts: ClusterSnapshot, instances: Sequence[Instance], now: datetime, *, waits: bool
+) -> Iterator[DeletePod]:
+    stopped = [instance for instance in facts.instances if instance.pod is not None and not instance.pod.running]
+    new_spec_may_fail = any(
+        instance.name in facts.desired.instances and not outdated(facts, instance) for instance in stopped
+    )
+    for instance in instances:
+        pod = instance.pod
+        if pod is None or pod.running:
+            continue
+        may_restart = pod.node and not _given_up(instance, now)
+        if may_restart and (new_spec_may_fail or waits):
+            continue
+        state = pod.waiting or "not running"
+        yield DeletePod(instance.name, pod.uid, f"it could not start ({state}) and is out of date", replaced=waits)
+
+
+def _replace_first_unready(facts: ClusterSnapshot, instances: Sequence[Instance], now: datetime) -> list[DeletePod]:
+    is_any_copying = any(_may_be_copying(instance, now) for instance in facts.instances)
+    for instance in instances:
+        pod = instance.pod
+        if pod is None or pod.ready or _serves(instance) or _may_be_copying(instance, now):
+            continue
+        holds_lease = instance.name == facts.holder
+        if holds_lease and is_any_copying and instance.agent is not None and instance.agent.role == "primary":
             continue  # a replica is cloning from this primary, which may be waiting for it before admitting clients
-        if _given_up(i, now) or (i.name == facts.holder and _locked_out(facts, i)):
-            found.append(DeletePod(i.name, i.pod.uid, "it did not become ready and is out of date", replaced=True))
-    return found
+        if _given_up(instance, now) or (holds_lease and _locked_out(facts, instance)):
+            return [DeletePod(instance.name, pod.uid, "it did not become ready and is out of date", replaced=True)]
+    return []
 
 
 def _may_be_copying(i: Instance, now: datetime) -> bool:

@@ -11,7 +11,7 @@ from matriarch.common.condition_types import PROBLEM_WHEN_TRUE
 from matriarch.common.progress import duration
 from matriarch.decide.maintenance.report import TaskResult
 from matriarch.decide.objects import annotations_of, status_of
-from matriarch.reports.insights import Finding
+from matriarch.reports.insights import Finding, Severity
 
 Object = Mapping[str, Any]
 
@@ -33,18 +33,33 @@ def check_cluster(name: str, cluster: Object) -> TaskResult | None:
 
 
 def _faults(status: Object, types: Iterable[str] | None = None) -> tuple[Finding, ...]:
-    return tuple(
-        Finding(
-            "condition",
-            "critical" if each["type"] in _CRITICAL else "info" if each["type"] == "Advice" else "warning",
-            each["type"],
-            f"{each['type']} is {each['status']} ({each['reason']})",
-            each.get("message") or "Run `matriarch doctor`.",
-        )
-        for each in status.get("conditions") or ()
-        if (each["type"] not in _NOT_HEALTH if types is None else each["type"] in types)
-        and each["status"] == ("True" if each["type"] in PROBLEM_WHEN_TRUE else "False")
-        and each["reason"] != "NotEnabled"
+    """Return a finding for each bad condition of these types. The default is all that concern the cluster's health."""
+    conditions = status.get("conditions") or ()
+    if types is None:
+        selected = [condition for condition in conditions if condition["type"] not in _NOT_HEALTH]
+    else:
+        selected = [condition for condition in conditions if condition["type"] in types]
+    return tuple(_finding(condition) for condition in selected if _is_fault(condition))
+
+
+def _is_fault(condition: Object) -> bool:
+    bad_status = "True" if condition["type"] in PROBLEM_WHEN_TRUE else "False"
+    return bool(condition["status"] == bad_status and condition["reason"] != "NotEnabled")
+
+
+def _finding(condition: Object) -> Finding:
+    kind = condition["type"]
+    severity: Severity = "warning"
+    if kind in _CRITICAL:
+        severity = "critical"
+    elif kind == "Advice":
+        severity = "info"
+    return Finding(
+        id="condition",
+        severity=severity,
+        subject=kind,
+        title=f"{kind} is {condition['status']} ({condition['reason']})",
+        fix=condition.get("message") or "Run `matriarch doctor`.",
     )
 
 

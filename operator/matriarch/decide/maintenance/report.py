@@ -80,27 +80,53 @@ def build_report(
         merged[part.name] = _merge(merged[part.name], part) if part.name in merged else part
     tasks = bounded([merged[name] for name in TASKS if name in merged])
     gains = sum((Counter(task.gains) for task in tasks), Counter[str]())
-    attention = sum(finding.severity != "info" for finding in unique_findings(tasks))
-    failed, unfinished = ([task.name for task in tasks if task.outcome == each] for each in ("failed", "unfinished"))
-    clauses = [
-        f"{sum(task.outcome == 'done' for task in tasks)} of {len(tasks)} tasks done",
-        *([f"failed: {', '.join(failed)}"] if failed else []),
-        *([f"unfinished: {', '.join(unfinished)}"] if unfinished else []),
-        *(f"{size(gains[n]) if n == 'bytesFreed' else f'{gains[n]:,}'} {_GAINS[n]}" for n in _GAINS if gains[n]),
-        {0: "no finding needs attention", 1: "1 finding needs attention"}.get(
-            attention, f"{attention} findings need attention"
-        ),
-    ]
+    summary = _summary(tasks, gains)
     return RunReport(
         subject=subject,
         started_at=started_at,
         finished_at=finished_at,
         dry_run=dry_run,
-        result="Failed" if failed else "Unfinished" if unfinished else "NeedsAttention" if attention else "Clean",
-        summary=f"{'Dry run: ' if dry_run else ''}{'; '.join(clauses)}.",
+        result=_result(tasks),
+        summary=f"Dry run: {summary}" if dry_run else summary,
         gains=dict(gains),
         tasks=tasks,
     )
+
+
+def _result(tasks: Sequence[TaskResult]) -> str:
+    outcomes = {task.outcome for task in tasks}
+    if "failed" in outcomes:
+        return "Failed"
+    if "unfinished" in outcomes:
+        return "Unfinished"
+    return "NeedsAttention" if _count_problems(tasks) else "Clean"
+
+
+def _summary(tasks: Sequence[TaskResult], gains: Counter[str]) -> str:
+    done = sum(task.outcome == "done" for task in tasks)
+    clauses = [f"{done} of {len(tasks)} tasks done"]
+    for outcome in ("failed", "unfinished"):
+        names = ", ".join(task.name for task in tasks if task.outcome == outcome)
+        if names:
+            clauses.append(f"{outcome}: {names}")
+
+    for name, description in _GAINS.items():
+        if gains[name]:
+            amount = size(gains[name]) if name == "bytesFreed" else f"{gains[name]:,}"
+            clauses.append(f"{amount} {description}")
+
+    problems = _count_problems(tasks)
+    if problems == 0:
+        clauses.append("no finding needs attention")
+    elif problems == 1:
+        clauses.append("1 finding needs attention")
+    else:
+        clauses.append(f"{problems} findings need attention")
+    return "; ".join(clauses) + "."
+
+
+def _count_problems(tasks: Sequence[TaskResult]) -> int:
+    return sum(finding.severity != "info" for finding in unique_findings(tasks))
 
 
 def _merge(first: TaskResult, second: TaskResult) -> TaskResult:
@@ -159,15 +185,33 @@ def format_report(report: RunReport) -> str:
     """Return the report as text. Names from the database cannot add lines or control the terminal."""
     lines = [f"Maintenance of {report.subject}, {report.started_at} to {report.finished_at}", report.summary]
     findings = unique_findings(report.tasks)
-    for heading, severities in (("Needs attention", ("critical", "warning")), ("Hints", ("info",))):
-        listed = [finding for finding in findings if finding.severity in severities]
-        lines += ["", heading] if listed else []
-        for finding in listed:
-            places = (("database", finding.database), ("query", finding.query_id))
-            where = ", ".join(f"{kind} {name}" for kind, name in places if name)
-            lines.append(f"  {finding.severity}: {finding.title}{f' ({where})' if where else ''}")
-            lines += [f"    {text}" for text in (finding.fix, finding.sql) if text]
+    lines += _section("Needs attention", [finding for finding in findings if finding.severity != "info"])
+    lines += _section("Hints", [finding for finding in findings if finding.severity == "info"])
     lines += ["", "Tasks"]
     for task in report.tasks:
-        lines += [f"  {task.name}: {task.outcome}", *(f"    {line}" for line in task.lines)]
-    return "\n".join("".join(c if c.isprintable() else repr(c)[1:-1] for c in line) for line in lines)
+        lines.append(f"  {task.name}: {task.outcome}")
+        lines += [f"    {line}" for line in task.lines]
+    return "\n".join(map(_escape_unprintable, lines))
+
+
+def _section(heading: str, findings: Sequence[Finding]) -> list[str]:
+    if not findings:
+        return []
+    lines = ["", heading]
+    for finding in findings:
+        lines.append(f"  {finding.severity}: {_title_with_location(finding)}")
+        lines += [f"    {text}" for text in (finding.fix, finding.sql) if text]
+    return lines
+
+
+def _title_with_location(finding: Finding) -> str:
+    location = []
+    if finding.database:
+        location.append(f"database {finding.database}")
+    if finding.query_id:
+        location.append(f"query {finding.query_id}")
+    return f"{finding.title} ({', '.join(location)})" if location else finding.title
+
+
+def _escape_unprintable(line: str) -> str:
+    return "".join(character if character.isprintable() else repr(character)[1:-1] for character in line)

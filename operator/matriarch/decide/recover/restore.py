@@ -70,23 +70,24 @@ def _from_file(request: Request) -> dict[str, Any]:
 
 def _from_backups(request: Request, diagnosis: Diagnosis) -> dict[str, Any]:
     """Prefer a backup from which archived changes can be replayed, because that loses the least."""
-    cluster = diagnosis.cluster
     before = request.before
-    backups = sorted(diagnosis.backups, key=lambda backup: (backup.finished, backup.name))
-    if request.backup is not None:
-        backups = [backup for backup in backups if backup.name == request.backup]
-    elif before is None and cluster is not None:  # backups from before an in-place restore hold abandoned data
-        backups = [backup for backup in backups if backup.system_identifier == cluster.system_identifier] or backups
-    early = [backup for backup in backups if before is None or backup.finished + _FINISH_PRECISION < before]
+    backups = _eligible_backups(request, diagnosis)
+    early_enough = [backup for backup in backups if before is None or backup.finished + _FINISH_PRECISION < before]
     replayable = [backup for backup in backups if _is_replayable(backup, diagnosis)]
-    replay = {"recoveryTarget": _recovery_target(before)}
-    if bases := [backup for backup in replayable if backup in early or (cluster is not None and cluster.sqlite)]:
-        return {"source": {"backup": {"name": bases[-1].name}}, **replay}
-    if request.backup is None and (schedules := [backup.schedule for backup in replayable if backup.schedule]):
-        # The store keeps a schedule's backups for longer than their Backup resources exist.
-        return {"source": {"schedule": {"name": schedules[-1]}}, **replay}
-    if early:
-        return {"source": {"backup": {"name": early[-1].name}}}
+
+    is_sqlite = diagnosis.cluster is not None and diagnosis.cluster.sqlite
+    bases = [backup for backup in replayable if is_sqlite or backup in early_enough]
+    if bases:
+        return {"source": {"backup": {"name": bases[-1].name}}, "recoveryTarget": _recovery_target(before)}
+
+    # The store keeps a schedule's backups for longer than their Backup resources exist.
+    schedules = [backup.schedule for backup in replayable if backup.schedule]
+    if schedules and request.backup is None:
+        return {"source": {"schedule": {"name": schedules[-1]}}, "recoveryTarget": _recovery_target(before)}
+
+    if early_enough:
+        return {"source": {"backup": {"name": early_enough[-1].name}}}
+
     named = f" named {request.backup}" if request.backup else ""
     when = f" from before {before.isoformat()}" if before else ""
     raise Refused(
@@ -94,6 +95,18 @@ def _from_backups(request: Request, diagnosis: Diagnosis) -> dict[str, Any]:
         f"{request.cluster}`. To restore straight from a store, give --restore-file (docs/backup/emergencies.md).",
         reason="BackupNotFound",
     )
+
+
+def _eligible_backups(request: Request, diagnosis: Diagnosis) -> list[Backup]:
+    """Return the backups among which the recovery chooses, oldest first."""
+    backups = sorted(diagnosis.backups, key=lambda backup: (backup.finished, backup.name))
+    if request.backup is not None:
+        return [backup for backup in backups if backup.name == request.backup]
+    if request.before is not None or diagnosis.cluster is None:
+        return backups
+    # Backups from before an in-place restore hold abandoned data.
+    current = [backup for backup in backups if backup.system_identifier == diagnosis.cluster.system_identifier]
+    return current or backups
 
 
 def _is_replayable(backup: Backup, diagnosis: Diagnosis) -> bool:

@@ -121,24 +121,34 @@ class Lineage:
 
 def find_candidates(folders: Sequence[Folder], records: Sequence[Succession], requested: str | None) -> Lineage:
     folders = sorted(folders, key=lambda folder: folder.system, reverse=True)
-    backed_up = {uid for folder in folders if folder.has_backup for uid in folder.cluster_uids}
-    effective = [record for record in records if record.cluster_uid in backed_up]
-    without_backup = {record.cluster_uid for record in records} - backed_up
-    superseded = [folder for folder in folders if _is_superseded(folder, folders, effective)]
-    remaining = [folder for folder in folders if folder not in superseded]
-    skipped = [
-        folder
-        for folder in remaining
-        if not folder.has_backup
-        and folder.cluster_uids & without_backup
-        and folder.last_write - folder.first_write <= SHORT_LIVED
-    ]
-    candidates = [folder for folder in remaining if folder not in skipped]
+    backed_up_uids: set[str] = set()
+    for folder in folders:
+        if folder.has_backup:
+            backed_up_uids |= folder.cluster_uids
+    effective = [record for record in records if record.cluster_uid in backed_up_uids]
+    restored_without_backup = {record.cluster_uid for record in records} - backed_up_uids
+
+    superseded = []
+    skipped = []
+    candidates = []
+    for folder in folders:
+        if _is_superseded(folder, folders, effective):
+            superseded.append(folder)
+        elif folder.cluster_uids & restored_without_backup and _was_lost_early(folder):
+            skipped.append(folder)
+        else:
+            candidates.append(folder)
+
     # The field stays in Git. Obeying it again after the next disaster would discard everything written since.
-    done = requested is not None and any(record.requested == requested for record in effective)
-    if not done and (named := [folder for folder in folders if folder.name == requested]):
+    request_done = requested is not None and any(record.requested == requested for record in effective)
+    named = [folder for folder in folders if folder.name == requested]
+    if named and not request_done:
         candidates = named
-    return Lineage(candidates=candidates, superseded=superseded, skipped=skipped, request_done=done)
+    return Lineage(candidates=candidates, superseded=superseded, skipped=skipped, request_done=request_done)
+
+
+def _was_lost_early(folder: Folder) -> bool:
+    return not folder.has_backup and folder.last_write - folder.first_write <= SHORT_LIVED
 
 
 def _is_superseded(folder: Folder, folders: Sequence[Folder], records: Sequence[Succession]) -> bool:

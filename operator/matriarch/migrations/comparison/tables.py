@@ -63,46 +63,47 @@ class Comparison:
             return found
         reader = await copy.value_reader()
         states = await reader.read_states()
-        by_id = {state.id: state for state in states if state.id is not None}
-        taken = by_id.keys() & {table.state.id for table in self._watched}
-        by_label = {state.label: state for state in states if state.id not in taken}
-        labels = {table.state.label for table in self._watched}
-        newly_named = [state for state in states if state.label not in labels and not state.is_partition]
-        added = [state for state in newly_named if state.id not in taken]
-        written = _written(self._states, [state for state in states if state.label not in untouched], newly_named)
+        successors = _Successors(self._watched, states)
+        touched = [state for state in states if state.label not in untouched]
+        written = _written(self._states, touched, successors.newly_named)
+
         copied: set[str] = set()
         dropped: list[tuple[_Watched, Loss]] = []
         for table in list(self._watched):
             label = table.state.label
-            new = by_id.get(table.state.id or 0) or by_label.get(table.state.label)
+            new = successors.find(table.state)
             if new is not None and label in untouched:
-                table.state, new = replace(table.state, version=""), replace(new, version="")
-            if new is None or _may_differ(table.state, new) or any(loss.table == label for loss in observed):
+                table.state = replace(table.state, version="")
+                new = replace(new, version="")
+
+            suspected = [loss for loss in observed if loss.table == label]
+            if new is None or _may_differ(table.state, new) or suspected:
                 await self._save_original(table)
-            suspected = [loss for loss in observed if loss.table == label and self._count(table) != 0]
-            if new is None and (new := await self._find_copy(reader, table, added)):
-                added.remove(new)
+            if suspected and self._count(table) == 0:
+                suspected = []
+
+            if new is None and (new := await self._find_copy(reader, table, successors.added)):
+                successors.added.remove(new)
                 copied.add(label)
             if new is not None:
                 await self._compare_table(reader, table, new, hints, found, destinations=Destinations(states, written))
                 found.losses += _not_disproved(suspected, found, hints)
                 continue
+
             self._watched.remove(table)
             if (rows := self._count(table)) != 0:
                 found.losses.append(Loss("Table", label, rows=rows))
                 dropped.append((table, found.losses[-1]))
+
         for table, loss in dropped:
             if moved := await interruptible(self._scratch.connection, partial(self._follow_merged, table, hints)):
                 found.losses.remove(loss)
                 found.moved += moved
                 copied.add(loss.table)
-        with_data = (
-            copied | {loss.object_name for loss in found.losses} | {f"{m.table}.{m.column}" for m in found.moved}
-        )
-        found.dropped_empty = [each for each in _removed(self._states, states) if each.object_name not in with_data]
+
+        found.dropped_empty = _without_data(_removed(self._states, states), found, copied)
         self._states = states
-        is_relocated = any(values.target_table for values in found.moved)
-        if is_relocated or any(loss.kind in ("Table", "Column", "Rows", "Values") for loss in found.losses):
+        if _may_have_moved_data(found):
             # The data may have moved into new tables, columns or rows, which a later migration must not drop unnoticed.
             await self._watch_all(reader, states)
         return found
@@ -222,6 +223,35 @@ class Comparison:
 
     def _count(self, table: _Watched) -> int | None:
         return None if table.rows is None else self._scratch.count(table.rows)
+
+
+class _Successors:
+    """Matches the watched tables with those after a migration: by identity, or else by name."""
+
+    def __init__(self, watched: Sequence[_Watched], states: Sequence[TableState]) -> None:
+        self._by_id = {state.id: state for state in states if state.id is not None}
+        surviving_ids = self._by_id.keys() & {table.state.id for table in watched}
+        self._by_label = {state.label: state for state in states if state.id not in surviving_ids}
+
+        old_labels = {table.state.label for table in watched}
+        self.newly_named = [state for state in states if state.label not in old_labels and not state.is_partition]
+        self.added = [state for state in self.newly_named if state.id not in surviving_ids]
+
+    def find(self, old: TableState) -> TableState | None:
+        return self._by_id.get(old.id or 0) or self._by_label.get(old.label)
+
+
+def _without_data(removed: Iterable[Loss], found: Differences, copied_tables: set[str]) -> list[Loss]:
+    """Return the removed tables and columns whose data was neither lost nor found elsewhere, so that they had none."""
+    lost = {loss.object_name for loss in found.losses}
+    moved = {f"{values.table}.{values.column}" for values in found.moved}
+    with_data = copied_tables | lost | moved
+    return [each for each in removed if each.object_name not in with_data]
+
+
+def _may_have_moved_data(found: Differences) -> bool:
+    is_relocated = any(values.target_table for values in found.moved)
+    return is_relocated or any(loss.kind in ("Table", "Column", "Rows", "Values") for loss in found.losses)
 
 
 def _removed(before: Sequence[TableState], after: Sequence[TableState]) -> Iterator[Loss]:

@@ -35,31 +35,76 @@ def read(folder: Folder, placeholders: Placeholders) -> MigrationSource:
     numbered = [path for path in folder.sql_files() if file_number(path.stem)]
     downs = [path for path in numbered if _is_down_half(path, numbered)]
     files = {path: folder.migration(path) for path in numbered if path not in downs}
-    if any(file.markers in _MARKED_UP for file in files.values()):  # These tools go by the marker, whatever the name.
-        others = [path for path in folder.paths if len(path.parts) == 1 and is_sql(path) and path not in files]
-        parsed = {path: folder.migration(path) for path in others if file_number(path.stem)}
-        files |= {
-            path: file for path, file in parsed.items() if file.markers in _MARKED_UP and has_statements(file.sql)
-        }
-        files |= {path: replace(files[path], unread_before_0_4=True) for path in others if path in files}
+    if any(file.markers in _MARKED_UP for file in files.values()):
+        files |= _other_marked_files(folder, files)
     if not any(file.markers for file in files.values()):
-        ups = [path for path in folder.sql_files(depth=2) if path.name == "up.sql" and file_number(path.parent.name)]
-        files |= {path: folder.migration(path, path.parent.name) for path in ups}
+        files |= _files_in_numbered_folders(folder)
+
     layout = _detect_layout(files)
-    if layout not in _WITHOUT_CODE:
-        code = [path for path in folder.paths if len(path.parts) == 1 and is_code(path) and file_number(path.name)]
-        files |= {path: folder.migration(path) for path in code if layout != "goose" or path.suffix == ".go"}
-    if layout in ("plain", "golang-migrate"):  # golang-migrate runs these, whatever their extension.
-        others = [path for path in folder.paths if _UP_FILE.fullmatch(str(path)) and not is_sql(path)]
-        files |= {path: folder.migration(path) for path in others}
+    files |= _files_with_other_extensions(folder, layout)
     files = {path: _apply_directives(folder, path, file, layout, placeholders) for path, file in files.items()}
+
     leftovers = folder.leftovers([*files, *downs])
-    refusals = [] if layout == "node-pg-migrate" else remove_duplicates(files)
-    warnings: list[str] = []
+    duplicates = [] if layout == "node-pg-migrate" else remove_duplicates(files)
+    warnings, refusals = _explain_leftovers(folder, leftovers, files, layout)
+
+    # dbmate sorts names as text. It rejects a file without a down marker, so a folder without any is not its own.
+    sorts_as_text = layout == "dbmate" and any("migrate:down" in file.text for file in files.values())
+    if layout == "dbmate" and not sorts_as_text:
+        files = {path: replace(file, foreign_keys="on") for path, file in files.items()}
+    if layout != "Diesel" and not any(file.has_down for file in files.values()):  # It may be written for Matriarch.
+        files = {path: _mark_possible_cascade(file) for path, file in files.items()}
+
+    if sorts_as_text:
+        ordered = [files[path] for path in sorted(files, key=str)]
+    else:
+        ordered = sorted(files.values(), key=lambda file: _position(file.name, layout))
+    return MigrationSource("sql", tuple(ordered), None, layout, tuple(warnings), (*duplicates, *refusals))
+
+
+def _other_marked_files(folder: Folder, known: dict[Path, MigrationFile]) -> dict[Path, MigrationFile]:
+    """Return the files that were skipped for their names, but that a tool runs because they have its marker."""
+    files = {}
+    for path in folder.paths:
+        if len(path.parts) > 1 or not is_sql(path) or path in known or not file_number(path.stem):
+            continue
+        file = folder.migration(path)
+        if file.markers in _MARKED_UP and has_statements(file.sql):
+            files[path] = replace(file, unread_before_0_4=True)
+    return files
+
+
+def _files_in_numbered_folders(folder: Folder) -> dict[Path, MigrationFile]:
+    return {
+        path: folder.migration(path, path.parent.name)
+        for path in folder.sql_files(depth=2)
+        if path.name == "up.sql" and file_number(path.parent.name)
+    }
+
+
+def _files_with_other_extensions(folder: Folder, layout: Layout) -> dict[Path, MigrationFile]:
+    """Return the migrations that the layout's tool would run although they are not .sql files."""
+    paths = []
+    if layout not in _WITHOUT_CODE:
+        paths = [path for path in folder.paths if len(path.parts) == 1 and is_code(path) and file_number(path.name)]
+    if layout == "goose":
+        paths = [path for path in paths if path.suffix == ".go"]
+    if layout in ("plain", "golang-migrate"):
+        paths += [path for path in folder.paths if _UP_FILE.fullmatch(str(path)) and not is_sql(path)]
+    return {path: folder.migration(path) for path in paths}
+
+
+def _explain_leftovers(
+    folder: Folder, leftovers: list[Path], files: dict[Path, MigrationFile], layout: Layout
+) -> tuple[list[str], list[str]]:
+    """Return the warnings and the refusals for the files that are not run."""
+    warnings = []
+    refusals = []
     for path in leftovers:
-        if not is_sql(path) and (files or len(path.parts) == 1):
+        is_top_level = len(path.parts) == 1
+        if not is_sql(path) and (files or is_top_level):
             warnings.append(f"{path} is not run, because it is not a .sql file.")
-        elif len(path.parts) == 1 and layout in ("plain", "node-pg-migrate", "sql-migrate"):
+        elif is_top_level and layout in ("plain", "node-pg-migrate", "sql-migrate"):
             raise bad_source(
                 f"The name of {folder.root / path} does not begin with a number. Rename it, as in 001_init.sql."
             )
@@ -68,19 +113,21 @@ def read(folder: Folder, placeholders: Placeholders) -> MigrationSource:
         elif layout != "plain":
             warnings += ignored_by(layout, [path])
         elif not suggests_down(path.parent.name):
-            (refusals if _is_misplaced(path, files) else warnings).append(
+            message = (
                 f"{path} is not run, because it is in a subfolder. Move it beside the migrations or out of the "
                 "directory, or use its folder as the directory."
             )
-    # dbmate sorts names as text. It rejects a file without a down marker, so a folder without any is not its own.
-    as_text = layout == "dbmate" and any("migrate:down" in file.text for file in files.values())
-    if layout == "dbmate" and not as_text:
-        files = {path: replace(file, foreign_keys="on") for path, file in files.items()}
-    if layout != "Diesel" and not any(file.has_down for file in files.values()):  # It may be written for Matriarch.
-        unsure = [path for path, file in files.items() if file.foreign_keys == "off"]
-        files |= {p: replace(files[p], may_cascade=_foreign_keys(files[p], "golang-migrate") != "off") for p in unsure}
-    order = sorted(files, key=str) if as_text else sorted(files, key=lambda path: _position(files[path].name, layout))
-    return MigrationSource("sql", tuple(files[path] for path in order), None, layout, tuple(warnings), tuple(refusals))
+            if _is_misplaced(path, files):
+                refusals.append(message)
+            else:
+                warnings.append(message)
+    return warnings, refusals
+
+
+def _mark_possible_cascade(file: MigrationFile) -> MigrationFile:
+    if file.foreign_keys != "off":
+        return file
+    return replace(file, may_cascade=_foreign_keys(file, "golang-migrate") != "off")
 
 
 def _is_misplaced(path: Path, files: dict[Path, MigrationFile]) -> bool:

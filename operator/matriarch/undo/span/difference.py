@@ -109,20 +109,41 @@ class _Comparison:
         self.table = table
         self.before = before
         self.after = after
-        then = before.state
-        live = table.live
-        self.old = then.match_columns(live)
-        surviving = {column.number for column in (after if after.root.oid == then.root.oid else then).columns}
-        self.refilled = {now.name for now, old in self.old.items() if old.number not in surviving}
-        self.new = {now: new for now, new in after.match_columns(live).items() if now.name not in self.refilled}
+
+        # These map a live column to the same column before the span, and after it.
+        self.old = before.state.match_columns(table.live)
+        self.refilled = self._columns_added_again()
+        self.new = {
+            live: new for live, new in after.match_columns(table.live).items() if live.name not in self.refilled
+        }
         self.shared = [column for column in self.old if column in self.new]
-        self.missing = [c.name for c in then.columns if not c.generated and c not in self.old.values()]
-        former = {column.name: self.old[column].name for column in self.shared}
-        self.key = next((key for key in live.keys if {former.get(n, "") for n in key} in map(set, then.keys)), [])
-        files = {leaf.file_number for leaf in after.leaves.values()}
-        replaced = {oid for oid, leaf in then.leaves.items() if leaf.file_number not in files}
+        stored = [column for column in before.state.columns if not column.generated]
+        self.missing = [column.name for column in stored if column not in self.old.values()]
+        self.key = self._unchanged_key()
+
+        replaced = self._leaves_with_new_files()
         self.emptied = {oid for oid in replaced if oid in truncated or oid not in after.leaves}
         self.rewritten = replaced - self.emptied
+
+    def _columns_added_again(self) -> set[str]:
+        """Return the live columns whose predecessors the span dropped."""
+        is_same_table = self.after.root.oid == self.before.state.root.oid
+        state = self.after if is_same_table else self.before.state
+        surviving = {column.number for column in state.columns}
+        return {live.name for live, old in self.old.items() if old.number not in surviving}
+
+    def _unchanged_key(self) -> list[str]:
+        """Return the first key of the live table that was also a key before the span, or an empty list."""
+        old_names = {column.name: self.old[column].name for column in self.shared}
+        old_keys = [set(key) for key in self.before.state.keys]
+        for key in self.table.live.keys:
+            if {old_names.get(name, "") for name in key} in old_keys:
+                return key
+        return []
+
+    def _leaves_with_new_files(self) -> set[int]:
+        files = {leaf.file_number for leaf in self.after.leaves.values()}
+        return {oid for oid, leaf in self.before.state.leaves.items() if leaf.file_number not in files}
 
     def check(self, *, delete_inserted: bool) -> None:
         """Raise Refused if the old values cannot be put back faithfully."""

@@ -30,21 +30,29 @@ END $%(tag)s_$;
 
 def exclude(databases: Sequence[Database], left_out: LeftOut, warn: Callable[[str], None]) -> list[Database]:
     """Return the manifest's entries as if the backup had omitted what the user excludes."""
-    if unknown := set(left_out.extensions).difference(*(database.extensions for database in databases)):
-        raise Refused(f"The backup has no extension {min(unknown)} to leave out.", reason=Reason.BAD_SPEC)
+    unknown_extensions = set(left_out.extensions)
+    tables = []
+    for database in databases:
+        unknown_extensions.difference_update(database.extensions)
+        tables += [table for table in database.tables if table.schema in left_out.schemas]
+
+    if unknown_extensions:
+        raise Refused(f"The backup has no extension {min(unknown_extensions)} to leave out.", reason=Reason.BAD_SPEC)
+    if tables:
+        names = ", ".join(f"{table.schema}.{table.name} ({table.rows} rows)" for table in tables)
+        warn(f"These tables are left out: {names}.")
+    return [_without(database, left_out) for database in databases]
+
+
+def _without(database: Database, left_out: LeftOut) -> Database:
     schemas = left_out.schemas
-    if tables := [f"{t.schema}.{t.name} ({t.rows} rows)" for d in databases for t in d.tables if t.schema in schemas]:
-        warn(f"These tables are left out: {', '.join(tables)}.")
-    return [
-        replace(
-            database,
-            tables=tuple(each for each in database.tables if each.schema not in schemas),
-            sequences=tuple(each for each in database.sequences if each.schema not in schemas),
-            extensions=tuple(name for name in database.extensions if name not in left_out.extensions),
-            omitted_schemas=tuple(dict.fromkeys((*database.omitted_schemas, *schemas))),
-        )
-        for database in databases
-    ]
+    return replace(
+        database,
+        tables=tuple(table for table in database.tables if table.schema not in schemas),
+        sequences=tuple(sequence for sequence in database.sequences if sequence.schema not in schemas),
+        extensions=tuple(name for name in database.extensions if name not in left_out.extensions),
+        omitted_schemas=tuple(dict.fromkeys((*database.omitted_schemas, *schemas))),
+    )
 
 
 class DumpFilter:

@@ -11,6 +11,7 @@ import re
 import time
 from dataclasses import replace
 from datetime import datetime, timedelta
+from typing import NamedTuple
 
 from matriarch.backup.postgresql.recovery.backup_choice import choose_backup
 from matriarch.backup.postgresql.wal_archive.keyring import Keyring
@@ -214,33 +215,52 @@ def _locate_unrecorded(job: Job, coordinator: MemberFolder, task: LocateTask) ->
             "target.overrides.replication to that of the lost cluster, with its engine and number of shards.",
             reason=Reason.BACKUP_NOT_FOUND,
         )
-    *shards, surplus = [[_parts(folder) for folder in _folders(job, f"s{n + 1}")] for n in range(task.shards + 1)]
-    for point, (finished, source) in sorted(_parts(coordinator).items(), key=lambda item: item[1], reverse=True):
+    shards = [_backups_of_shard(job, number) for number in range(1, task.shards + 1)]
+    next_shard = _backups_of_shard(job, task.shards + 1)
+    newest_first = sorted(_parts(coordinator).items(), key=lambda item: item[1], reverse=True)
+    for point, backup in newest_first:
         # A repeated attempt added a number to the name.
-        is_wanted = task.name is None or re.fullmatch(rf"{re.escape(point)}(-\d\d?)?", task.name)
-        parts = [[each[point] for each in shard if point in each] for shard in shards]
-        if is_wanted and all(parts):
-            if task.name is None and any(point in each for each in surplus):
-                raise Refused(
-                    f"Backup {point} has more than {task.shards} shards: correct target.overrides.replication. If that "
-                    f"shard was removed during the Backup, set recoveryTarget.name to {point}.",
-                    reason=Reason.BAD_SPEC,
-                )
-            # An earlier cluster of this name can have had a Backup of the same name.
-            nearest = [min((abs(at - finished), each) for at, each in part)[1] for part in parts]
-            return Located(name=task.name or point, time=timestamp(finished), sources=(source, *nearest))
+        is_requested = task.name is None or re.fullmatch(rf"{re.escape(point)}(-\d\d?)?", task.name)
+        if not is_requested or any(point not in shard for shard in shards):
+            continue
+        if task.name is None and point in next_shard:
+            raise Refused(
+                f"Backup {point} has more than {task.shards} shards: correct target.overrides.replication. If that "
+                f"shard was removed during the Backup, set recoveryTarget.name to {point}.",
+                reason=Reason.BAD_SPEC,
+            )
+        sources = [_nearest(shard[point], backup.finished).source for shard in shards]
+        return Located(name=task.name or point, time=timestamp(backup.finished), sources=(backup.source, *sources))
     raise Refused(
         f"{coordinator.path} has no restore point {task.name or 'at all'} with backups of {task.shards} shards.",
         reason=Reason.BACKUP_NOT_FOUND,
     )
 
 
-def _parts(folder: MemberFolder) -> dict[str, tuple[datetime, str]]:
+class _MemberBackup(NamedTuple):
+    finished: datetime
+    source: str
+
+
+def _backups_of_shard(job: Job, number: int) -> dict[str, list[_MemberBackup]]:
+    """Return a shard's backups by the name of the parent's Backup. An earlier cluster may have used the same names."""
+    backups: dict[str, list[_MemberBackup]] = {}
+    for folder in _folders(job, f"s{number}"):
+        for name, backup in _parts(folder).items():
+            backups.setdefault(name, []).append(backup)
+    return backups
+
+
+def _nearest(backups: list[_MemberBackup], finished: datetime) -> _MemberBackup:
+    return min(backups, key=lambda backup: (abs(backup.finished - finished), backup.source))
+
+
+def _parts(folder: MemberFolder) -> dict[str, _MemberBackup]:
     """Return the end and the source of a member's backups, by the name of the parent's Backup."""
     found = {}
     for body in sorted((m.body for m in read_catalog(folder.store).manifests), key=lambda body: body.sequence):
         match = re.fullmatch(rf"(.+)-{folder.member}((?:-\d{{14}})?)", body.resource or "")
         if match and body.physical is not None:
             source = f"{folder.member} {folder.system} {body.id}"
-            found[match[1] + match[2]] = datetime.fromisoformat(body.finished), source
+            found[match[1] + match[2]] = _MemberBackup(datetime.fromisoformat(body.finished), source)
     return found

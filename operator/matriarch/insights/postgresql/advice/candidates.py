@@ -89,25 +89,44 @@ def filter_keys(conditions: Sequence[Comparison]) -> tuple[list[IndexKey], list[
 
 def candidates(plan: Plan) -> list[Candidate]:
     found = []
-    conditions = list(filter(is_btree_condition, comparisons(plan)))
-    orders = list(orderings(plan))
+    all_conditions = list(filter(is_btree_condition, comparisons(plan)))
+    all_orders = list(orderings(plan))
     for alias, scan in plan.scans.items():
-        own = [condition for condition in conditions if condition.alias == alias]
-        equal, ranges = filter_keys(own)
-        joins = [c.key for c in own if c.kind == "join"]
-        options = (
-            [[*equal, key] for key in ranges] + [equal] + [[c.key] for c in own] + [[key, *equal] for key in joins]
-        )
-        # A key that is tested for NULL does not keep the order of the keys after it, so the test becomes a predicate.
-        null_tests = {c.key: f"{c.key.sql} IS {c.operand}" for c in own if (c.kind, c.operator) == ("filter", "IS")}
-        fixed = [key for key in equal if key not in null_tests]
-        for order in (_forward(keys) for owner, keys in orders if owner == alias):
-            options += [order, [*fixed, *order], *([key, *order] for key in fixed + joins)]
-            options += [[*fixed, *order, *ranges]] if fixed else []  # The index itself then filters by the ranges.
-            if null_tests:
-                found.append(btree(scan.table, [*fixed, *order], " AND ".join(sorted(null_tests.values()))))
-        found += [btree(scan.table, keys) for keys in options if keys]
+        conditions = [condition for condition in all_conditions if condition.alias == alias]
+        orders = [_forward(keys) for owner, keys in all_orders if owner == alias]
+        found += _candidates_for_scan(scan.table, conditions, orders)
     return list(dict.fromkeys(found))
+
+
+def _candidates_for_scan(table: Table, conditions: list[Comparison], orders: list[list[IndexKey]]) -> list[Candidate]:
+    equal, ranges = filter_keys(conditions)
+    joins = [condition.key for condition in conditions if condition.kind == "join"]
+    key_lists = [[*equal, key] for key in ranges]
+    key_lists.append(equal)
+    key_lists += [[condition.key] for condition in conditions]
+    key_lists += [[key, *equal] for key in joins]
+
+    # A key that is tested for NULL does not keep the order of the keys after it, so the test becomes a predicate.
+    null_tests = _null_tests(conditions)
+    predicate = " AND ".join(sorted(null_tests.values()))
+    fixed = [key for key in equal if key not in null_tests]
+    partial_indexes = []
+    for order in orders:
+        key_lists += [order, fixed + order]
+        key_lists += [[key, *order] for key in fixed + joins]
+        if fixed:
+            key_lists.append(fixed + order + ranges)  # The index itself then filters by the ranges.
+        if predicate:
+            partial_indexes.append(btree(table, fixed + order, predicate))
+    return partial_indexes + [btree(table, keys) for keys in key_lists if keys]
+
+
+def _null_tests(conditions: list[Comparison]) -> dict[IndexKey, str]:
+    return {
+        condition.key: f"{condition.key.sql} IS {condition.operand}"
+        for condition in conditions
+        if condition.kind == "filter" and condition.operator == "IS"
+    }
 
 
 def btree(table: Table, keys: Iterable[IndexKey], predicate: str = "") -> Candidate:
