@@ -34,7 +34,7 @@ from matriarch.agent.postgres import files as postgres_files
 from matriarch.agent.postgres.crash import CrashInspector
 from matriarch.agent.postgres.facts import Identity, Paths
 from matriarch.agent.postgres.server import Server
-from matriarch.agent.primary import demotion, shutdown
+from matriarch.agent.primary import demotion, final_wal, shutdown
 from matriarch.agent.primary.canary import Canary
 from matriarch.agent.primary.lost_poolers import watch_poolers
 from matriarch.agent.primary.routing import Routing
@@ -138,6 +138,7 @@ class Agent:
             with contextlib.suppress(MatriarchError):
                 await shutdown.step_down(instance)
             await shutdown.drain_clients(instance, others)
+            await final_wal.await_archived(instance)
             for task in (*tasks, *self.work):
                 task.cancel()
             await archiving.close()

@@ -8,7 +8,7 @@ from contextlib import suppress
 
 from matriarch.agent.clock import SECOND, boottime
 from matriarch.agent.instance import Instance
-from matriarch.agent.primary import demotion
+from matriarch.agent.primary import demotion, final_wal
 from matriarch.common.errors import MatriarchError
 from matriarch.decide.ha.lease import LeaseState
 from matriarch.decide.instance import routing as instance_routing
@@ -39,8 +39,11 @@ async def step_down(instance: Instance) -> None:
                 _disable_canary(instance)
                 # The shutdown completes when the streaming replicas have all WAL.
                 if not await instance.server.lifecycle.stop("fast", timeout=1.0) or not followed:
+                    await final_wal.close_segment(instance)
                     return  # "fenced" would allow an immediate election, losing WAL that only this volume has
-            await demotion.fence(instance, "the Pod is terminating with too short a grace period")
+            with instance.intentional_stop():
+                await final_wal.close_segment(instance)
+                await demotion.fence(instance, "the Pod is terminating with too short a grace period")
             return
         for voter in await demotion.switchover_candidates(instance, lease):
             try:

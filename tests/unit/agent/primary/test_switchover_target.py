@@ -125,6 +125,7 @@ async def test_async_primary_announces_fencing_only_when_replicas_have_all_wal(
         server_role="primary",
         is_holder=True,
         intentional_stop=nullcontext,
+        config=None,
         server=FakeServer(stop=stop, replication=replication),
         gate=GateState(state="open"),
         postgres=PostgresState(stopping=0),

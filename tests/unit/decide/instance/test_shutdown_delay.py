@@ -135,7 +135,7 @@ async def test_clients_are_drained_after_stepping_down_and_before_the_watches_en
         return ()
 
     agent.instance = FakeInstance(  # type: ignore[assignment]
-        terminating=False, peers=part, kube=part, lease=lease, server=FakeServer(replaced=kept)
+        terminating=False, peers=part, kube=part, lease=lease, config=None, server=FakeServer(replaced=kept)
     )
     agent.loop = agent.api = part  # type: ignore[assignment]
     agent.work = set()
