@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Any
 import pytest
 
 from matriarch.common.reasons import Reason
+from matriarch.controller.backup.context import gather
 from matriarch.controller.cluster.election_trigger import ask_for_election
 from matriarch.controller.cluster.reconcile import reconcile_cluster
 from matriarch.controller.metrics.registry import METRICS
@@ -39,6 +40,7 @@ if TYPE_CHECKING:
 STEPS = [
     "check",
     "verify",
+    "base-backup",
     "stop-application",
     "close-door",
     "safety-backup",
@@ -73,14 +75,25 @@ async def complete(world: World, name: str, hour: int) -> None:
     await world.kube.apply_status({**obj, "status": status}, manager="matriarch-controller")
 
 
-async def request_restore(world: World, **more: Any) -> Object:
-    """Create a Restore, and advance it past the verification of its backup."""
+def base_of(restore: Object) -> str:
+    return f"orders-before-{restore['metadata']['uid'].replace('-', '')[:10]}-base"
+
+
+async def verified_restore(world: World, **more: Any) -> Object:
     await physical(world, "good", 2)
     await world.make("Restore", "back", in_place(**more))
     await world.look("Restore", "back")
     (job,) = await world.jobs("verify")
     await world.finish(job, checked(file_of(2)))
-    await world.look("Restore", "back")
+    return await world.look("Restore", "back")
+
+
+async def request_restore(world: World, **more: Any) -> Object:
+    """Create a Restore, and advance it until clients are refused."""
+    restore = await verified_restore(world, **more)
+    if await world.kube.get("Backup", world.namespace, base_of(restore)) is not None:
+        await complete(world, base_of(restore), 8)
+        await world.look("Restore", "back")
     await reconcile_cluster(Key("DatabaseCluster", world.namespace, "orders"), world.env)
     await apply_gate_config(world)
     return await world.look("Restore", "back")
@@ -122,6 +135,19 @@ async def test_wal_summary_lag_is_reported_in_status_and_metrics(world: World) -
     assert METRICS.clusters[world.namespace, "orders"]["matriarch_wal_summaries_behind_bytes"] == 1 << 30
 
 
+async def test_the_base_of_the_safety_backup_is_taken_while_clients_are_served(world: World) -> None:
+    orders = await orders_of(world)
+    restore = await verified_restore(world)
+    assert restore["status"]["step"] == "base-backup"
+    assert await world.kube.get("Backup", world.namespace, restore["status"]["safetyBackup"]) is None
+    await orders.reconcile()
+    assert (await orders.condition("Ready"))[1] != "Restoring"
+    base = await world.look("Backup", base_of(restore))
+    assert base["status"]["phase"] == "Running", "it must not queue behind its own Restore"
+    assert "incremental" in base["spec"]
+    assert base["status"]["id"] in (await gather(world.namespace, "orders", world.env)).read
+
+
 @pytest.mark.core
 async def test_in_place_restore_step_by_step(world: World) -> None:
     orders = await orders_of(world)
@@ -136,7 +162,12 @@ async def test_in_place_restore_step_by_step(world: World) -> None:
     assert (task.method, task.moment) == ("physical", RecoveryTarget(kind="latest"))
     backup = await world.kube.get("Backup", world.namespace, restore["status"]["safetyBackup"])
     assert backup is not None
-    assert backup["spec"] == {"cluster": "orders", "method": "physical", "target": "primary"}
+    assert backup["spec"] == {
+        "cluster": "orders",
+        "method": "physical",
+        "target": "primary",
+        "incremental": {"maxIncrements": 100},
+    }
     await orders.reconcile()
     closed = await orders.condition("Ready")
     assert closed is not None
@@ -477,9 +508,9 @@ async def test_restore_completes_after_a_controller_crash_before_any_write(world
                     assert purpose == "verify" or await orders.pods() == [], "the Job and an instance share a volume"
                     await world.finish(job, result(file_of(2)))
                     restored = restored or purpose == "restore"
-        name = (restore.get("status") or {}).get("safetyBackup")
-        if name and await world.kube.get("Backup", world.namespace, name) is not None:
-            await complete(world, name, 9)
+        for name in (base_of(restore), (restore.get("status") or {}).get("safetyBackup")):
+            if name and await world.kube.get("Backup", world.namespace, name) is not None:
+                await complete(world, name, 9)
         state = await orders.lease()
         if state.filling is not None and state.filling.done and "orders-1" in await orders.pods():
             assert restored, "the hold was released before the data was restored"

@@ -209,10 +209,12 @@ def test_in_place_recovery_restores_the_state_at_the_target_time(ledger: Ledger)
     status = restore["status"]
     uid = restore["metadata"]["uid"]
     assert [s["name"] for s in status["steps"]] == [
-        "check", "verify", "stop-application", "close-door", "safety-backup", "stop-instances", "restore", "start",
-        "open-door", "start-application",
+        "check", "verify", "base-backup", "stop-application", "close-door", "safety-backup", "stop-instances",
+        "restore", "start", "open-door", "start-application",
     ]  # fmt: skip
-    assert kubectl.need("Backup", status["safetyBackup"], namespace)["status"]["phase"] == "Complete"
+    safety = kubectl.need("Backup", status["safetyBackup"], namespace)["status"]
+    bulk = kubectl.need("Backup", f"{status['safetyBackup']}-base", namespace)["status"]
+    assert (safety["phase"], safety["physical"]["parent"]) == ("Complete", bulk["id"])
     assert status["rtoSeconds"] > 0
     assert marks(cluster.database()) == expected
     assert cluster.database().value("SELECT count(*) FROM bulk") == 50000

@@ -24,6 +24,7 @@ from matriarch.decide.jobs import Phase
 from matriarch.decide.migration.backups import rollback_backups
 from matriarch.decide.objects import labels_of, parse_time, status_of
 from matriarch.decide.restore.live import is_live
+from matriarch.decide.restore.safety_backups import safety_backups
 from matriarch.kube.client import Object
 from matriarch.kube.errors import Forbidden, Invalid
 from matriarch.kube.listing import backups_of, list_if_installed
@@ -169,6 +170,8 @@ def being_read(backups: Iterable[Object], restores: Iterable[Object]) -> tuple[s
     for restore in restores:
         if is_finished(restore):
             continue
+        if restore["spec"].get("inPlace") and status_of(restore).get("safetyBackup"):
+            found.update(by_record.get(name) or "" for name in safety_backups(restore))
         if chosen := names.parse(status_of(restore).get("backupName") or ""):
             found.add(chosen.id)
         elif record := restore["spec"]["source"].get("backup"):

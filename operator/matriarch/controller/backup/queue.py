@@ -7,6 +7,7 @@ from collections.abc import Sequence
 from matriarch.controller.backup.context import BackupContext, creation_time
 from matriarch.controller.bootstrap.state import awaited_restore
 from matriarch.decide.operations.holder import BACKUP, MIGRATION, RESTORE, Operation, find_holder
+from matriarch.decide.restore.safety_backups import safety_backups
 from matriarch.kube.client import Object
 from matriarch.resources.backup import MIGRATION as MIGRATION_ANNOTATION
 
@@ -17,7 +18,7 @@ def holder_of(backup: Object, context: BackupContext, operations: Sequence[Opera
     name = backup["metadata"]["name"]
     restore = context.restoring
     parent = None
-    if restore is not None and restore["status"].get("safetyBackup") == name:
+    if restore is not None and name in (restore["status"].get("safetyBackup"), safety_backups(restore).base):
         parent = RESTORE, restore["metadata"]["name"]
     elif migration := (backup["metadata"].get("annotations") or {}).get(MIGRATION_ANNOTATION):
         parent = MIGRATION, migration

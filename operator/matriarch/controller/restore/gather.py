@@ -34,6 +34,7 @@ from matriarch.decide.restore.facts import (
     StepState,
     TargetFacts,
 )
+from matriarch.decide.restore.safety_backups import safety_backups
 from matriarch.decide.verdict import Verdict
 from matriarch.kube.client import Object
 from matriarch.kube.errors import Forbidden
@@ -74,7 +75,8 @@ async def facts(
     needs: tuple[JobDependency, ...] = ()
     if checking and source.place is not None:
         needs = await store.needs(env.kube, namespace, source.place)
-    safety_name = safety_backup_name(restore)
+    base_name, safety_name = safety_backups(found)
+    base = context.backup_named(base_name)
     safety = context.backup_named(safety_name)
     started = next((s.started_at for s in status.steps if s.state == "running"), None)
     verdict = source.verdict
@@ -125,6 +127,7 @@ async def facts(
         busy_heard=max(filter(None, map(_last_activity, context.backups)), default=None),
         safety_name=safety_name,
         safety=backup_outcome(safety_name, safety) if safety is not None else None,
+        base=backup_outcome(base_name, base) if base is not None else None,
         work=work,
         system=status.recovered.system_identifier if status.recovered is not None else None,
         skip_safety=skips,
@@ -314,7 +317,3 @@ def _last_activity(backup: Object) -> datetime | None:
     status = status_of(backup)
     progress_at = (status.get("progress") or {}).get("updatedAt")
     return parse_time(status.get("finishedAt") or progress_at or status.get("startedAt"))
-
-
-def safety_backup_name(restore: Restore) -> str:
-    return f"{restore.spec.target.cluster}-before-{restore.metadata.uid.replace('-', '')[:10]}"

@@ -35,11 +35,13 @@ from matriarch.controller.sqlite import litestream_restore
 from matriarch.controller.sqlite.restore import release_volume
 from matriarch.controller.topology import restore as topology_restore
 from matriarch.controller.writes import apply_status
+from matriarch.decide.backup.chain import LONGEST_CHAIN, NEW_CHAIN_AFTER
 from matriarch.decide.jobs import Phase
 from matriarch.decide.operations.holder import Operation
 from matriarch.decide.restore import later_writes
 from matriarch.decide.restore.facts import Mode, RestorePlan, RestoreStep
 from matriarch.decide.restore.plan import plan_restore
+from matriarch.decide.restore.safety_backups import safety_backups
 from matriarch.kube.client import Object
 from matriarch.resources.backup import RESTORE, backup_resource
 from matriarch.resources.jobs.job import job_name
@@ -190,7 +192,7 @@ async def _act(jobs: RestoreJobs, mode: Mode, plan: RestorePlan) -> None:
             env, new_cluster_manifest(restore, source.cluster, checked, physical=mode is Mode.RECOVER)
         )
     elif plan.create_safety:
-        await create_if_absent(env, _safety_backup(restore, context, mode))
+        await create_if_absent(env, _safety_backup(jobs.found, context, mode, plan.step))
     elif plan.make_job in (RestoreStep.TABLES, RestoreStep.UNDO):
         await live_jobs.create(jobs)
     elif plan.make_job is not None and source.place is not None:
@@ -214,11 +216,16 @@ async def _act(jobs: RestoreJobs, mode: Mode, plan: RestorePlan) -> None:
         await application.stop(env, namespace, workload, restore.metadata.uid)
 
 
-def _safety_backup(restore: Restore, context: BackupContext, mode: Mode) -> Object:
+def _safety_backup(restore: Object, context: BackupContext, mode: Mode, step: RestoreStep | None) -> Object:
+    is_base = step is RestoreStep.BASE_BACKUP
+    backups = safety_backups(restore)
     # A replica may not have replayed every acknowledged commit.
-    spec = {"cluster": context.name, "target": "primary", "method": "physical" if mode is Mode.REPLACE else None}
-    name = restore_gather.safety_backup_name(restore)
-    return backup_resource(context.namespace, name, spec, {RESTORE: restore.metadata.name})
+    spec: Object = {"cluster": context.name, "target": "primary"}
+    if mode is Mode.REPLACE:
+        spec["method"] = "physical"
+        spec["incremental"] = {"maxIncrements": NEW_CHAIN_AFTER if is_base else LONGEST_CHAIN}
+    name = backups.base if is_base else backups.final
+    return backup_resource(context.namespace, name, spec, {RESTORE: restore["metadata"]["name"]})
 
 
 async def _write(env: Env, restore: Object, status: Object) -> None:

@@ -15,6 +15,10 @@ from matriarch.postgres.timeline import Switch, WalPosition, follows
 
 MAX_INCREMENTS = 6
 """The default number of incremental backups after a full one, which makes a week of nightly backups one chain."""
+NEW_CHAIN_AFTER = 30
+"""The same number for the first backup before a Migration or a Restore. It leaves full backups to the schedule."""
+LONGEST_CHAIN = 100
+"""The most increments that a Backup accepts, for a backup during which the application waits."""
 
 
 @dataclass(frozen=True, slots=True, order=True)

@@ -11,6 +11,7 @@ from collections.abc import Iterable, Mapping
 from datetime import datetime, timedelta
 from typing import Any
 
+from matriarch.decide.backup.chain import LONGEST_CHAIN, NEW_CHAIN_AFTER
 from matriarch.decide.backup.outcome import BackupOutcome
 from matriarch.decide.migration.facts import MigrationStep, Run
 from matriarch.decide.objects import status_of
@@ -18,9 +19,6 @@ from matriarch.decide.objects import status_of
 RECENT = timedelta(seconds=30)
 MAX_EARLY_BACKUPS = 4
 """An application that writes as fast as a backup reads would otherwise never be stopped."""
-
-_NEW_CHAIN_AFTER = 30  # increments; far more than a schedule's default, so that full backups are left to the schedule
-_LONGEST_CHAIN = 100  # the most increments that a Backup accepts
 
 
 def needs_catch_up(latest: BackupOutcome, taken: int, now: datetime) -> bool:
@@ -37,7 +35,7 @@ def must_be_incremental(run: Run) -> bool:
 
 
 def max_increments(run: Run) -> int:
-    return _LONGEST_CHAIN if must_be_incremental(run) else _NEW_CHAIN_AFTER
+    return LONGEST_CHAIN if must_be_incremental(run) else NEW_CHAIN_AFTER
 
 
 def rollback_backups(migrations: Iterable[Mapping[str, Any]], backups: Iterable[Mapping[str, Any]]) -> tuple[str, ...]:

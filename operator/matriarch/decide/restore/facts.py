@@ -44,6 +44,8 @@ class RestoreStep(StrEnum):
     """A Job reads and checks the whole backup, without changing anything."""
     CREATE = "create-cluster"
     READY = "wait-ready"
+    BASE_BACKUP = "base-backup"
+    """Back up while clients are served, so that a physical safety backup has only the later changes to copy."""
     STOP_APPLICATION = "stop-application"
     """Scale the workloads that the Restore selects to zero."""
     CLOSE = "close-door"
@@ -89,6 +91,7 @@ STEPS: Mapping[Mode, tuple[RestoreStep, ...]] = {
     Mode.REPLACE: (
         RestoreStep.CHECK,
         RestoreStep.VERIFY,
+        RestoreStep.BASE_BACKUP,
         RestoreStep.STOP_APPLICATION,
         RestoreStep.CLOSE,
         RestoreStep.SAFETY,
@@ -233,6 +236,8 @@ class RestoreFacts:
     """Another Restore into this target that is running, or that was created earlier and is unfinished."""
     safety_name: str
     safety: BackupOutcome | None
+    base: BackupOutcome | None = None
+    """The Backup on which the safety backup builds."""
     operations: tuple[Operation, ...] = ()
     """Those of the target, while an in-place Restore has yet to start."""
     parent: tuple[OperationKind, str] | None = None
@@ -296,6 +301,7 @@ class RestorePlan:
     job_noted: bool = False
     create_cluster: bool = False
     create_safety: bool = False
+    """Create the Backup of the current step: the safety backup, or its base."""
     make_job: RestoreStep | None = None
     resume_job: bool = False
     suspend: str = ""

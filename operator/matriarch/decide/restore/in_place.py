@@ -20,13 +20,15 @@ from matriarch.decide.restore.steps import (
     unknown_outcome_message,
 )
 from matriarch.decide.verdict import Verdict
-from matriarch.decide.waits import WaitState, await_job
+from matriarch.decide.waits import WaitState, await_backup, await_job
 
 STOP_WITHIN = timedelta(minutes=15)
 """How long Pods may take to terminate. On an unavailable node they would never finish."""
 
 LONGEST = timedelta(hours=24)
 """The limit for work of unpredictable duration, such as cloning a large database."""
+SLOWEST_CLONE = 2 << 20
+"""Bytes per second. A clone ends by itself when it stalls, so its limit is extended to allow this rate."""
 
 POLL_INTERVAL = timedelta(seconds=2)
 
@@ -34,6 +36,19 @@ POLL_INTERVAL = timedelta(seconds=2)
 def unchanged(facts: RestoreFacts) -> str:
     """Return the sentence that applies whenever a step before the last one fails: the data is unchanged."""
     return f"Nothing was replaced: DatabaseCluster {facts.target_name} keeps its existing data."
+
+
+def take_base_backup(facts: RestoreFacts) -> RestorePlan:
+    """Copy the bulk of the data while clients are served. This only saves time, so a failure stops nothing."""
+    step = RestoreStep.BASE_BACKUP
+    backup = await_backup(facts.base)
+    if facts.skip_safety or backup.state is WaitState.SUCCEEDED:
+        return done(facts, step)
+    if backup.state is WaitState.FAILED:
+        return done(facts, step, remark=f"The safety backup may take longer. {backup.message}"[:1024])
+    message = f"Taking the base of Backup {facts.safety_name}; clients are still served. {backup.message}"
+    verdict = Verdict.working("SafetyBackup", message.strip())
+    return in_progress(facts, step, verdict, create_safety=backup.state is WaitState.ABSENT)
 
 
 def stop(facts: RestoreFacts) -> RestorePlan:
@@ -184,7 +199,8 @@ def starts_within(facts: RestoreFacts) -> timedelta:
     for one of them.
     """
     begun = facts.hold is not None and facts.hold.system == facts.system
-    return LONGEST if begun else READY_WITHIN
+    cloning = timedelta(seconds=facts.size / SLOWEST_CLONE)
+    return max(LONGEST, cloning) if begun else READY_WITHIN
 
 
 def _mib(size: int) -> str:

@@ -51,6 +51,7 @@ from matriarch.decide.waits import WaitState, await_backup, await_job
 
 _NEED_TARGET = (
     RestoreStep.READY,
+    RestoreStep.BASE_BACKUP,
     RestoreStep.STOP_APPLICATION,
     RestoreStep.CLOSE,
     RestoreStep.SAFETY,
@@ -82,6 +83,8 @@ def plan_restore(facts: RestoreFacts) -> RestorePlan:
             return _create(facts)
         case RestoreStep.READY:
             return _ready(facts)
+        case RestoreStep.BASE_BACKUP:
+            return in_place.take_base_backup(facts)
         case RestoreStep.STOP_APPLICATION:
             return application.stop_application(facts)
         case RestoreStep.CLOSE if facts.safety is not None and not facts.skip_safety:

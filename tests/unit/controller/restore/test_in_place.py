@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from matriarch.api.restore import Restore
-from matriarch.controller.restore.gather import steps_of
+from matriarch.controller.restore.gather import current_step, steps_of
 from matriarch.decide.restore.facts import STEPS, Mode, RestoreStep, StepState
 
 EARLIER = ("check", "verify", "safety-backup", "restore")
@@ -44,3 +44,10 @@ def test_restore_of_current_version_skips_no_step() -> None:
     names = [str(s) for s in STEPS[Mode.REPLACE]]
     states = steps_of(restore((names[0], "done"), *((n, "pending") for n in names[1:])), Mode.REPLACE)
     assert [s for s in STEPS[Mode.REPLACE] if states.get(s) is not StepState.DONE] == list(STEPS[Mode.REPLACE])[1:]
+
+
+def test_a_restore_without_the_base_backup_step_continues_where_it_was():
+    released = [step for step in STEPS[Mode.REPLACE] if step is not RestoreStep.BASE_BACKUP]
+    for number, running in enumerate(released):
+        states = ["done"] * number + ["running"] + ["pending"] * len(released)
+        assert current_step(restore(*zip(released, states, strict=False)), Mode.REPLACE) is running

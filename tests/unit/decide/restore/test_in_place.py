@@ -38,7 +38,7 @@ def test_the_steps_of_a_recovery_in_place() -> None:
 
     checked = plan_restore(facts(Mode.REPLACE))
     assert (checked.step, checked.note_target) == (RestoreStep.VERIFY, "t1")
-    assert at(RestoreStep.VERIFY, work=work(JobState.SUCCEEDED, result=OK)).step is RestoreStep.STOP_APPLICATION
+    assert at(RestoreStep.VERIFY, work=work(JobState.SUCCEEDED, result=OK)).step is RestoreStep.BASE_BACKUP
     assert at(RestoreStep.SAFETY).create_safety
     assert at(RestoreStep.SAFETY, safety=BackupOutcome(phase=Phase.COMPLETE)).step is RestoreStep.STOP
     skipped = at(RestoreStep.SAFETY, skip_safety=True, target=replace(TARGET, ready=False))
@@ -187,7 +187,7 @@ def test_a_recovery_in_place_that_fails_has_replaced_nothing(given: RestoreFacts
 
 
 @pytest.mark.parametrize(
-    ("free_bytes", "step"), [((1 << 30) - 1, RestoreStep.VERIFY), (1 << 30, RestoreStep.STOP_APPLICATION)]
+    ("free_bytes", "step"), [((1 << 30) - 1, RestoreStep.VERIFY), (1 << 30, RestoreStep.BASE_BACKUP)]
 )
 def test_full_volume_is_detected_before_clients_are_affected(free_bytes: int, step: RestoreStep) -> None:
     done = work(JobState.SUCCEEDED, result=replace(OK, least=1 << 30))
@@ -231,3 +231,19 @@ def test_hold_of_another_restore_is_not_taken_over() -> None:
         plan = plan_restore(facts(Mode.REPLACE, RestoreStep.STOP, hold=hold))
         assert (plan.phase, plan.verdict.reason, acts(plan)) == (Phase.FAILED, "AnotherRestore", False)
         assert fragment in plan.verdict.message
+
+
+@pytest.mark.parametrize(
+    ("given", "step", "creates"),
+    [
+        ({}, RestoreStep.BASE_BACKUP, True),
+        ({"base": BackupOutcome(phase=Phase.RUNNING), "step_started": NOW - 50 * HOUR}, RestoreStep.BASE_BACKUP, False),
+        ({"base": BackupOutcome(phase=Phase.COMPLETE)}, RestoreStep.STOP_APPLICATION, False),
+        ({"base": BackupOutcome(phase=Phase.FAILED)}, RestoreStep.STOP_APPLICATION, False),
+        ({"skip_safety": True}, RestoreStep.STOP_APPLICATION, False),
+    ],
+)
+def test_clients_are_served_during_the_base_backup(given, step, creates):
+    plan = plan_restore(facts(Mode.REPLACE, RestoreStep.BASE_BACKUP, **given))
+    assert (plan.phase, plan.step, plan.create_safety) == (Phase.RUNNING, step, creates)
+    assert not refuses_clients(plan.steps)

@@ -84,6 +84,7 @@ class World:
             target=self.target,
             target_uid=self.target_uid,
             safety=self.safety,
+            base=BackupOutcome(phase=Phase.COMPLETE),
             hold=self.hold,
             system=self.system,
             pods=self.pods,

@@ -8,10 +8,9 @@ from pathlib import Path
 
 import pytest
 
-from matriarch.api.restore import Restore
 from matriarch.backup.postgresql.recovery.later_writes import after_backup, after_replay, find_evidence
-from matriarch.controller.restore.gather import safety_backup_name
 from matriarch.decide.restore.pitr import Archive, Route
+from matriarch.decide.restore.safety_backups import safety_backups
 from matriarch.postgres.lsn import SEGMENT_SIZE
 from matriarch.postgres.timeline import Switch
 from tests.unit.support.archive_world import named
@@ -52,7 +51,7 @@ def test_a_dump_that_a_later_backup_follows(tmp_path: Path) -> None:
 
 def test_a_safety_backup_is_named_unless_its_cluster_kept_running(tmp_path: Path) -> None:
     spec = {"source": {"backup": {"name": "b"}}, "target": {"cluster": "orders"}}
-    name = safety_backup_name(Restore.model_validate({"metadata": {"name": "r", "uid": "0a1b2c3d-4e5f"}, "spec": spec}))
+    name = safety_backups({"metadata": {"name": "r", "uid": "0a1b2c3d-4e5f"}, "spec": spec}).final
     history = History(tmp_path)
     body = history.back_up(1, "a", resource=name).body
     assert name in after_backup(history.folder(1, "a"), body)

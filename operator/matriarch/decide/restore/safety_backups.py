@@ -1,0 +1,17 @@
+"""Name the Backups that an in-place Restore takes of the data that it replaces. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any, NamedTuple
+
+
+class SafetyBackups(NamedTuple):
+    base: str  # taken while clients are served, and only by a physical Restore
+    final: str  # has the last acknowledged write
+
+
+def safety_backups(restore: Mapping[str, Any]) -> SafetyBackups:
+    suffix = restore["metadata"]["uid"].replace("-", "")[:10]
+    final = f"{restore['spec']['target']['cluster']}-before-{suffix}"
+    return SafetyBackups(f"{final}-base", final)
