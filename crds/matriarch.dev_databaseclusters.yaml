@@ -134,6 +134,18 @@ spec:
                   message: 'scheduling.spread does not apply to engine sqlite, because a SQLite database is one file on one
                     volume: remove it'
                   rule: '!((has(self.engine) && self.engine == ''sqlite'') && has(self.scheduling) && has(self.scheduling.spread))'
+                - fieldPath: .scheduling.podAffinity
+                  message: 'scheduling.podAffinity does not apply to engine sqlite, because its Pod runs on the application''s
+                    node: remove it'
+                  rule: '!((has(self.engine) && self.engine == ''sqlite'') && has(self.scheduling) && has(self.scheduling.podAffinity))'
+                - fieldPath: .scheduling.podAntiAffinity
+                  message: 'scheduling.podAntiAffinity does not apply to engine sqlite, because its Pod runs on the application''s
+                    node: remove it'
+                  rule: '!((has(self.engine) && self.engine == ''sqlite'') && has(self.scheduling) && has(self.scheduling.podAntiAffinity))'
+                - fieldPath: .disruptionBudget
+                  message: 'disruptionBudget does not apply to engine sqlite, because a SQLite database is one file on one
+                    volume: remove it'
+                  rule: '!((has(self.engine) && self.engine == ''sqlite'') && has(self.disruptionBudget))'
                 - fieldPath: .parameters
                   message: 'parameters does not apply to engine sqlite, because each connection sets its own pragmas: remove
                     it'
@@ -151,6 +163,9 @@ spec:
                 - fieldPath: .superuserAccess
                   message: 'superuserAccess does not apply to engine sqlite, because SQLite has no roles: remove it'
                   rule: '!((has(self.engine) && self.engine == ''sqlite'') && has(self.superuserAccess))'
+                - fieldPath: .passwords
+                  message: 'passwords does not apply to engine sqlite, because SQLite has no roles: remove it'
+                  rule: '!((has(self.engine) && self.engine == ''sqlite'') && has(self.passwords))'
                 - fieldPath: .bootstrap
                   message: 'bootstrap does not apply to engine sqlite, because SQLite has no roles or database names, and
                     needs a Restore in place of fromStore: remove it'
@@ -1249,6 +1264,408 @@ spec:
                                             maxLength: 63
                                             pattern: ^([A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?)?$
                                             type: string
+                    podAffinity:
+                      description: Pods to run near, as in a Pod.
+                      type: object
+                      properties:
+                        requiredDuringSchedulingIgnoredDuringExecution:
+                          description: All must hold.
+                          maxItems: 16
+                          minItems: 1
+                          type: array
+                          x-kubernetes-list-type: atomic
+                          items:
+                            description: A set of Pods.
+                            required:
+                              - labelSelector
+                              - topologyKey
+                            type: object
+                            properties:
+                              labelSelector:
+                                description: A label selector.
+                                type: object
+                                properties:
+                                  matchLabels:
+                                    description: All must match.
+                                    maxProperties: 32
+                                    type: object
+                                    additionalProperties:
+                                      maxLength: 63
+                                      pattern: ^([A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?)?$
+                                      type: string
+                                  matchExpressions:
+                                    description: All must match.
+                                    maxItems: 16
+                                    minItems: 1
+                                    type: array
+                                    x-kubernetes-list-type: atomic
+                                    items:
+                                      description: A condition on a label.
+                                      required:
+                                        - key
+                                        - operator
+                                      type: object
+                                      x-kubernetes-validations:
+                                        - message: 'values do not fit the operator: give In and NotIn at least one, and the
+                                            others none'
+                                          rule: (has(self.values) && self.values.size() > 0) == (self.operator in ['In', 'NotIn'])
+                                      properties:
+                                        key:
+                                          description: The label.
+                                          maxLength: 316
+                                          pattern: ^([-a-z0-9.]+/)?[A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?$
+                                          type: string
+                                        operator:
+                                          description: The comparison.
+                                          enum:
+                                            - In
+                                            - NotIn
+                                            - Exists
+                                            - DoesNotExist
+                                          type: string
+                                        values:
+                                          description: For `In` and `NotIn`.
+                                          maxItems: 64
+                                          type: array
+                                          x-kubernetes-list-type: atomic
+                                          items:
+                                            maxLength: 63
+                                            pattern: ^([A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?)?$
+                                            type: string
+                              topologyKey:
+                                description: A node label.
+                                maxLength: 316
+                                pattern: ^([-a-z0-9.]+/)?[A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?$
+                                type: string
+                              namespaces:
+                                description: Defaults to the cluster's.
+                                maxItems: 16
+                                minItems: 1
+                                type: array
+                                x-kubernetes-list-type: atomic
+                                items:
+                                  maxLength: 253
+                                  minLength: 1
+                                  pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
+                                  type: string
+                              namespaceSelector:
+                                description: Namespaces by label. `{}` selects all.
+                                type: object
+                                properties:
+                                  matchLabels:
+                                    description: All must match.
+                                    maxProperties: 32
+                                    type: object
+                                    additionalProperties:
+                                      maxLength: 63
+                                      pattern: ^([A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?)?$
+                                      type: string
+                        preferredDuringSchedulingIgnoredDuringExecution:
+                          description: Preferences.
+                          maxItems: 16
+                          minItems: 1
+                          type: array
+                          x-kubernetes-list-type: atomic
+                          items:
+                            description: A weighted term.
+                            required:
+                              - weight
+                              - podAffinityTerm
+                            type: object
+                            properties:
+                              weight:
+                                description: The term's share of a node's score.
+                                maximum: 100
+                                minimum: 1
+                                type: integer
+                              podAffinityTerm:
+                                description: A set of Pods.
+                                required:
+                                  - labelSelector
+                                  - topologyKey
+                                type: object
+                                properties:
+                                  labelSelector:
+                                    description: A label selector.
+                                    type: object
+                                    properties:
+                                      matchLabels:
+                                        description: All must match.
+                                        maxProperties: 32
+                                        type: object
+                                        additionalProperties:
+                                          maxLength: 63
+                                          pattern: ^([A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?)?$
+                                          type: string
+                                      matchExpressions:
+                                        description: All must match.
+                                        maxItems: 16
+                                        minItems: 1
+                                        type: array
+                                        x-kubernetes-list-type: atomic
+                                        items:
+                                          description: A condition on a label.
+                                          required:
+                                            - key
+                                            - operator
+                                          type: object
+                                          x-kubernetes-validations:
+                                            - message: 'values do not fit the operator: give In and NotIn at least one, and
+                                                the others none'
+                                              rule: (has(self.values) && self.values.size() > 0) == (self.operator in ['In',
+                                                'NotIn'])
+                                          properties:
+                                            key:
+                                              description: The label.
+                                              maxLength: 316
+                                              pattern: ^([-a-z0-9.]+/)?[A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?$
+                                              type: string
+                                            operator:
+                                              description: The comparison.
+                                              enum:
+                                                - In
+                                                - NotIn
+                                                - Exists
+                                                - DoesNotExist
+                                              type: string
+                                            values:
+                                              description: For `In` and `NotIn`.
+                                              maxItems: 64
+                                              type: array
+                                              x-kubernetes-list-type: atomic
+                                              items:
+                                                maxLength: 63
+                                                pattern: ^([A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?)?$
+                                                type: string
+                                  topologyKey:
+                                    description: A node label.
+                                    maxLength: 316
+                                    pattern: ^([-a-z0-9.]+/)?[A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?$
+                                    type: string
+                                  namespaces:
+                                    description: Defaults to the cluster's.
+                                    maxItems: 16
+                                    minItems: 1
+                                    type: array
+                                    x-kubernetes-list-type: atomic
+                                    items:
+                                      maxLength: 253
+                                      minLength: 1
+                                      pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
+                                      type: string
+                                  namespaceSelector:
+                                    description: Namespaces by label. `{}` selects all.
+                                    type: object
+                                    properties:
+                                      matchLabels:
+                                        description: All must match.
+                                        maxProperties: 32
+                                        type: object
+                                        additionalProperties:
+                                          maxLength: 63
+                                          pattern: ^([A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?)?$
+                                          type: string
+                    podAntiAffinity:
+                      description: Pods to stay away from, in addition to `spread`.
+                      type: object
+                      properties:
+                        requiredDuringSchedulingIgnoredDuringExecution:
+                          description: All must hold.
+                          maxItems: 16
+                          minItems: 1
+                          type: array
+                          x-kubernetes-list-type: atomic
+                          items:
+                            description: A set of Pods.
+                            required:
+                              - labelSelector
+                              - topologyKey
+                            type: object
+                            properties:
+                              labelSelector:
+                                description: A label selector.
+                                type: object
+                                properties:
+                                  matchLabels:
+                                    description: All must match.
+                                    maxProperties: 32
+                                    type: object
+                                    additionalProperties:
+                                      maxLength: 63
+                                      pattern: ^([A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?)?$
+                                      type: string
+                                  matchExpressions:
+                                    description: All must match.
+                                    maxItems: 16
+                                    minItems: 1
+                                    type: array
+                                    x-kubernetes-list-type: atomic
+                                    items:
+                                      description: A condition on a label.
+                                      required:
+                                        - key
+                                        - operator
+                                      type: object
+                                      x-kubernetes-validations:
+                                        - message: 'values do not fit the operator: give In and NotIn at least one, and the
+                                            others none'
+                                          rule: (has(self.values) && self.values.size() > 0) == (self.operator in ['In', 'NotIn'])
+                                      properties:
+                                        key:
+                                          description: The label.
+                                          maxLength: 316
+                                          pattern: ^([-a-z0-9.]+/)?[A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?$
+                                          type: string
+                                        operator:
+                                          description: The comparison.
+                                          enum:
+                                            - In
+                                            - NotIn
+                                            - Exists
+                                            - DoesNotExist
+                                          type: string
+                                        values:
+                                          description: For `In` and `NotIn`.
+                                          maxItems: 64
+                                          type: array
+                                          x-kubernetes-list-type: atomic
+                                          items:
+                                            maxLength: 63
+                                            pattern: ^([A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?)?$
+                                            type: string
+                              topologyKey:
+                                description: A node label.
+                                maxLength: 316
+                                pattern: ^([-a-z0-9.]+/)?[A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?$
+                                type: string
+                              namespaces:
+                                description: Defaults to the cluster's.
+                                maxItems: 16
+                                minItems: 1
+                                type: array
+                                x-kubernetes-list-type: atomic
+                                items:
+                                  maxLength: 253
+                                  minLength: 1
+                                  pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
+                                  type: string
+                              namespaceSelector:
+                                description: Namespaces by label. `{}` selects all.
+                                type: object
+                                properties:
+                                  matchLabels:
+                                    description: All must match.
+                                    maxProperties: 32
+                                    type: object
+                                    additionalProperties:
+                                      maxLength: 63
+                                      pattern: ^([A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?)?$
+                                      type: string
+                        preferredDuringSchedulingIgnoredDuringExecution:
+                          description: Preferences.
+                          maxItems: 16
+                          minItems: 1
+                          type: array
+                          x-kubernetes-list-type: atomic
+                          items:
+                            description: A weighted term.
+                            required:
+                              - weight
+                              - podAffinityTerm
+                            type: object
+                            properties:
+                              weight:
+                                description: The term's share of a node's score.
+                                maximum: 100
+                                minimum: 1
+                                type: integer
+                              podAffinityTerm:
+                                description: A set of Pods.
+                                required:
+                                  - labelSelector
+                                  - topologyKey
+                                type: object
+                                properties:
+                                  labelSelector:
+                                    description: A label selector.
+                                    type: object
+                                    properties:
+                                      matchLabels:
+                                        description: All must match.
+                                        maxProperties: 32
+                                        type: object
+                                        additionalProperties:
+                                          maxLength: 63
+                                          pattern: ^([A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?)?$
+                                          type: string
+                                      matchExpressions:
+                                        description: All must match.
+                                        maxItems: 16
+                                        minItems: 1
+                                        type: array
+                                        x-kubernetes-list-type: atomic
+                                        items:
+                                          description: A condition on a label.
+                                          required:
+                                            - key
+                                            - operator
+                                          type: object
+                                          x-kubernetes-validations:
+                                            - message: 'values do not fit the operator: give In and NotIn at least one, and
+                                                the others none'
+                                              rule: (has(self.values) && self.values.size() > 0) == (self.operator in ['In',
+                                                'NotIn'])
+                                          properties:
+                                            key:
+                                              description: The label.
+                                              maxLength: 316
+                                              pattern: ^([-a-z0-9.]+/)?[A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?$
+                                              type: string
+                                            operator:
+                                              description: The comparison.
+                                              enum:
+                                                - In
+                                                - NotIn
+                                                - Exists
+                                                - DoesNotExist
+                                              type: string
+                                            values:
+                                              description: For `In` and `NotIn`.
+                                              maxItems: 64
+                                              type: array
+                                              x-kubernetes-list-type: atomic
+                                              items:
+                                                maxLength: 63
+                                                pattern: ^([A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?)?$
+                                                type: string
+                                  topologyKey:
+                                    description: A node label.
+                                    maxLength: 316
+                                    pattern: ^([-a-z0-9.]+/)?[A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?$
+                                    type: string
+                                  namespaces:
+                                    description: Defaults to the cluster's.
+                                    maxItems: 16
+                                    minItems: 1
+                                    type: array
+                                    x-kubernetes-list-type: atomic
+                                    items:
+                                      maxLength: 253
+                                      minLength: 1
+                                      pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
+                                      type: string
+                                  namespaceSelector:
+                                    description: Namespaces by label. `{}` selects all.
+                                    type: object
+                                    properties:
+                                      matchLabels:
+                                        description: All must match.
+                                        maxProperties: 32
+                                        type: object
+                                        additionalProperties:
+                                          maxLength: 63
+                                          pattern: ^([A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?)?$
+                                          type: string
                     tolerations:
                       description: Tolerations of the Pods.
                       maxItems: 16
@@ -1314,6 +1731,9 @@ spec:
                       minLength: 1
                       pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
                       type: string
+                disruptionBudget:
+                  description: Defaults to true. If false, a node drain can evict all instances and poolers at once.
+                  type: boolean
                 parameters:
                   description: PostgreSQL parameters, as strings, numbers or booleans.
                   maxProperties: 200
@@ -1349,6 +1769,58 @@ spec:
                 superuserAccess:
                   description: Lets `postgres` log in with the password in the Secret `<cluster>-superuser`. Defaults to false.
                   type: boolean
+                passwords:
+                  description: Takes passwords from your Secrets, and follows their changes. By default they are generated.
+                  type: object
+                  properties:
+                    owner:
+                      description: The password of `bootstrap.owner`.
+                      required:
+                        - secretKeyRef
+                      type: object
+                      properties:
+                        secretKeyRef:
+                          description: A Secret in this namespace that holds the password.
+                          required:
+                            - name
+                          type: object
+                          properties:
+                            name:
+                              description: Name of the Secret.
+                              maxLength: 253
+                              minLength: 1
+                              pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
+                              type: string
+                            key:
+                              description: Defaults to `password`.
+                              maxLength: 253
+                              minLength: 1
+                              pattern: ^[-._a-zA-Z0-9]+$
+                              type: string
+                    superuser:
+                      description: The password of `postgres`, for `superuserAccess`.
+                      required:
+                        - secretKeyRef
+                      type: object
+                      properties:
+                        secretKeyRef:
+                          description: A Secret in this namespace that holds the password.
+                          required:
+                            - name
+                          type: object
+                          properties:
+                            name:
+                              description: Name of the Secret.
+                              maxLength: 253
+                              minLength: 1
+                              pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
+                              type: string
+                            key:
+                              description: Defaults to `password`.
+                              maxLength: 253
+                              minLength: 1
+                              pattern: ^[-._a-zA-Z0-9]+$
+                              type: string
                 bootstrap:
                   description: Initial data. The database, owner and locale are immutable.
                   type: object
@@ -1534,8 +2006,8 @@ spec:
                             pattern: ^(\d+(\.\d+)?|\.\d+)([eE][-+]?\d{1,2}|m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$
                             x-kubernetes-int-or-string: true
                     scheduling:
-                      description: Replaces the whole of `spec.scheduling` for poolers. By default they inherit it, except
-                        for `spread`.
+                      description: Replaces `spec.scheduling` for poolers. By default they inherit it, except for `spread`
+                        and Pod affinity.
                       type: object
                       properties:
                         nodeSelector:
@@ -1676,6 +2148,410 @@ spec:
                                                 maxLength: 63
                                                 pattern: ^([A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?)?$
                                                 type: string
+                        podAffinity:
+                          description: Pods to run near, as in a Pod.
+                          type: object
+                          properties:
+                            requiredDuringSchedulingIgnoredDuringExecution:
+                              description: All must hold.
+                              maxItems: 16
+                              minItems: 1
+                              type: array
+                              x-kubernetes-list-type: atomic
+                              items:
+                                description: A set of Pods.
+                                required:
+                                  - labelSelector
+                                  - topologyKey
+                                type: object
+                                properties:
+                                  labelSelector:
+                                    description: A label selector.
+                                    type: object
+                                    properties:
+                                      matchLabels:
+                                        description: All must match.
+                                        maxProperties: 32
+                                        type: object
+                                        additionalProperties:
+                                          maxLength: 63
+                                          pattern: ^([A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?)?$
+                                          type: string
+                                      matchExpressions:
+                                        description: All must match.
+                                        maxItems: 16
+                                        minItems: 1
+                                        type: array
+                                        x-kubernetes-list-type: atomic
+                                        items:
+                                          description: A condition on a label.
+                                          required:
+                                            - key
+                                            - operator
+                                          type: object
+                                          x-kubernetes-validations:
+                                            - message: 'values do not fit the operator: give In and NotIn at least one, and
+                                                the others none'
+                                              rule: (has(self.values) && self.values.size() > 0) == (self.operator in ['In',
+                                                'NotIn'])
+                                          properties:
+                                            key:
+                                              description: The label.
+                                              maxLength: 316
+                                              pattern: ^([-a-z0-9.]+/)?[A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?$
+                                              type: string
+                                            operator:
+                                              description: The comparison.
+                                              enum:
+                                                - In
+                                                - NotIn
+                                                - Exists
+                                                - DoesNotExist
+                                              type: string
+                                            values:
+                                              description: For `In` and `NotIn`.
+                                              maxItems: 64
+                                              type: array
+                                              x-kubernetes-list-type: atomic
+                                              items:
+                                                maxLength: 63
+                                                pattern: ^([A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?)?$
+                                                type: string
+                                  topologyKey:
+                                    description: A node label.
+                                    maxLength: 316
+                                    pattern: ^([-a-z0-9.]+/)?[A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?$
+                                    type: string
+                                  namespaces:
+                                    description: Defaults to the cluster's.
+                                    maxItems: 16
+                                    minItems: 1
+                                    type: array
+                                    x-kubernetes-list-type: atomic
+                                    items:
+                                      maxLength: 253
+                                      minLength: 1
+                                      pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
+                                      type: string
+                                  namespaceSelector:
+                                    description: Namespaces by label. `{}` selects all.
+                                    type: object
+                                    properties:
+                                      matchLabels:
+                                        description: All must match.
+                                        maxProperties: 32
+                                        type: object
+                                        additionalProperties:
+                                          maxLength: 63
+                                          pattern: ^([A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?)?$
+                                          type: string
+                            preferredDuringSchedulingIgnoredDuringExecution:
+                              description: Preferences.
+                              maxItems: 16
+                              minItems: 1
+                              type: array
+                              x-kubernetes-list-type: atomic
+                              items:
+                                description: A weighted term.
+                                required:
+                                  - weight
+                                  - podAffinityTerm
+                                type: object
+                                properties:
+                                  weight:
+                                    description: The term's share of a node's score.
+                                    maximum: 100
+                                    minimum: 1
+                                    type: integer
+                                  podAffinityTerm:
+                                    description: A set of Pods.
+                                    required:
+                                      - labelSelector
+                                      - topologyKey
+                                    type: object
+                                    properties:
+                                      labelSelector:
+                                        description: A label selector.
+                                        type: object
+                                        properties:
+                                          matchLabels:
+                                            description: All must match.
+                                            maxProperties: 32
+                                            type: object
+                                            additionalProperties:
+                                              maxLength: 63
+                                              pattern: ^([A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?)?$
+                                              type: string
+                                          matchExpressions:
+                                            description: All must match.
+                                            maxItems: 16
+                                            minItems: 1
+                                            type: array
+                                            x-kubernetes-list-type: atomic
+                                            items:
+                                              description: A condition on a label.
+                                              required:
+                                                - key
+                                                - operator
+                                              type: object
+                                              x-kubernetes-validations:
+                                                - message: 'values do not fit the operator: give In and NotIn at least one,
+                                                    and the others none'
+                                                  rule: (has(self.values) && self.values.size() > 0) == (self.operator in
+                                                    ['In', 'NotIn'])
+                                              properties:
+                                                key:
+                                                  description: The label.
+                                                  maxLength: 316
+                                                  pattern: ^([-a-z0-9.]+/)?[A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?$
+                                                  type: string
+                                                operator:
+                                                  description: The comparison.
+                                                  enum:
+                                                    - In
+                                                    - NotIn
+                                                    - Exists
+                                                    - DoesNotExist
+                                                  type: string
+                                                values:
+                                                  description: For `In` and `NotIn`.
+                                                  maxItems: 64
+                                                  type: array
+                                                  x-kubernetes-list-type: atomic
+                                                  items:
+                                                    maxLength: 63
+                                                    pattern: ^([A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?)?$
+                                                    type: string
+                                      topologyKey:
+                                        description: A node label.
+                                        maxLength: 316
+                                        pattern: ^([-a-z0-9.]+/)?[A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?$
+                                        type: string
+                                      namespaces:
+                                        description: Defaults to the cluster's.
+                                        maxItems: 16
+                                        minItems: 1
+                                        type: array
+                                        x-kubernetes-list-type: atomic
+                                        items:
+                                          maxLength: 253
+                                          minLength: 1
+                                          pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
+                                          type: string
+                                      namespaceSelector:
+                                        description: Namespaces by label. `{}` selects all.
+                                        type: object
+                                        properties:
+                                          matchLabels:
+                                            description: All must match.
+                                            maxProperties: 32
+                                            type: object
+                                            additionalProperties:
+                                              maxLength: 63
+                                              pattern: ^([A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?)?$
+                                              type: string
+                        podAntiAffinity:
+                          description: Pods to stay away from, in addition to `spread`.
+                          type: object
+                          properties:
+                            requiredDuringSchedulingIgnoredDuringExecution:
+                              description: All must hold.
+                              maxItems: 16
+                              minItems: 1
+                              type: array
+                              x-kubernetes-list-type: atomic
+                              items:
+                                description: A set of Pods.
+                                required:
+                                  - labelSelector
+                                  - topologyKey
+                                type: object
+                                properties:
+                                  labelSelector:
+                                    description: A label selector.
+                                    type: object
+                                    properties:
+                                      matchLabels:
+                                        description: All must match.
+                                        maxProperties: 32
+                                        type: object
+                                        additionalProperties:
+                                          maxLength: 63
+                                          pattern: ^([A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?)?$
+                                          type: string
+                                      matchExpressions:
+                                        description: All must match.
+                                        maxItems: 16
+                                        minItems: 1
+                                        type: array
+                                        x-kubernetes-list-type: atomic
+                                        items:
+                                          description: A condition on a label.
+                                          required:
+                                            - key
+                                            - operator
+                                          type: object
+                                          x-kubernetes-validations:
+                                            - message: 'values do not fit the operator: give In and NotIn at least one, and
+                                                the others none'
+                                              rule: (has(self.values) && self.values.size() > 0) == (self.operator in ['In',
+                                                'NotIn'])
+                                          properties:
+                                            key:
+                                              description: The label.
+                                              maxLength: 316
+                                              pattern: ^([-a-z0-9.]+/)?[A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?$
+                                              type: string
+                                            operator:
+                                              description: The comparison.
+                                              enum:
+                                                - In
+                                                - NotIn
+                                                - Exists
+                                                - DoesNotExist
+                                              type: string
+                                            values:
+                                              description: For `In` and `NotIn`.
+                                              maxItems: 64
+                                              type: array
+                                              x-kubernetes-list-type: atomic
+                                              items:
+                                                maxLength: 63
+                                                pattern: ^([A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?)?$
+                                                type: string
+                                  topologyKey:
+                                    description: A node label.
+                                    maxLength: 316
+                                    pattern: ^([-a-z0-9.]+/)?[A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?$
+                                    type: string
+                                  namespaces:
+                                    description: Defaults to the cluster's.
+                                    maxItems: 16
+                                    minItems: 1
+                                    type: array
+                                    x-kubernetes-list-type: atomic
+                                    items:
+                                      maxLength: 253
+                                      minLength: 1
+                                      pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
+                                      type: string
+                                  namespaceSelector:
+                                    description: Namespaces by label. `{}` selects all.
+                                    type: object
+                                    properties:
+                                      matchLabels:
+                                        description: All must match.
+                                        maxProperties: 32
+                                        type: object
+                                        additionalProperties:
+                                          maxLength: 63
+                                          pattern: ^([A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?)?$
+                                          type: string
+                            preferredDuringSchedulingIgnoredDuringExecution:
+                              description: Preferences.
+                              maxItems: 16
+                              minItems: 1
+                              type: array
+                              x-kubernetes-list-type: atomic
+                              items:
+                                description: A weighted term.
+                                required:
+                                  - weight
+                                  - podAffinityTerm
+                                type: object
+                                properties:
+                                  weight:
+                                    description: The term's share of a node's score.
+                                    maximum: 100
+                                    minimum: 1
+                                    type: integer
+                                  podAffinityTerm:
+                                    description: A set of Pods.
+                                    required:
+                                      - labelSelector
+                                      - topologyKey
+                                    type: object
+                                    properties:
+                                      labelSelector:
+                                        description: A label selector.
+                                        type: object
+                                        properties:
+                                          matchLabels:
+                                            description: All must match.
+                                            maxProperties: 32
+                                            type: object
+                                            additionalProperties:
+                                              maxLength: 63
+                                              pattern: ^([A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?)?$
+                                              type: string
+                                          matchExpressions:
+                                            description: All must match.
+                                            maxItems: 16
+                                            minItems: 1
+                                            type: array
+                                            x-kubernetes-list-type: atomic
+                                            items:
+                                              description: A condition on a label.
+                                              required:
+                                                - key
+                                                - operator
+                                              type: object
+                                              x-kubernetes-validations:
+                                                - message: 'values do not fit the operator: give In and NotIn at least one,
+                                                    and the others none'
+                                                  rule: (has(self.values) && self.values.size() > 0) == (self.operator in
+                                                    ['In', 'NotIn'])
+                                              properties:
+                                                key:
+                                                  description: The label.
+                                                  maxLength: 316
+                                                  pattern: ^([-a-z0-9.]+/)?[A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?$
+                                                  type: string
+                                                operator:
+                                                  description: The comparison.
+                                                  enum:
+                                                    - In
+                                                    - NotIn
+                                                    - Exists
+                                                    - DoesNotExist
+                                                  type: string
+                                                values:
+                                                  description: For `In` and `NotIn`.
+                                                  maxItems: 64
+                                                  type: array
+                                                  x-kubernetes-list-type: atomic
+                                                  items:
+                                                    maxLength: 63
+                                                    pattern: ^([A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?)?$
+                                                    type: string
+                                      topologyKey:
+                                        description: A node label.
+                                        maxLength: 316
+                                        pattern: ^([-a-z0-9.]+/)?[A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?$
+                                        type: string
+                                      namespaces:
+                                        description: Defaults to the cluster's.
+                                        maxItems: 16
+                                        minItems: 1
+                                        type: array
+                                        x-kubernetes-list-type: atomic
+                                        items:
+                                          maxLength: 253
+                                          minLength: 1
+                                          pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
+                                          type: string
+                                      namespaceSelector:
+                                        description: Namespaces by label. `{}` selects all.
+                                        type: object
+                                        properties:
+                                          matchLabels:
+                                            description: All must match.
+                                            maxProperties: 32
+                                            type: object
+                                            additionalProperties:
+                                              maxLength: 63
+                                              pattern: ^([A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?)?$
+                                              type: string
                         tolerations:
                           description: Tolerations of the Pods.
                           maxItems: 16
@@ -2451,6 +3327,8 @@ spec:
                       - message: 'a key is reserved (see docs/cluster/production.md): remove it'
                         rule: (!has(self.labels) || self.labels.all(k, !k.matches('^((matriarch.dev|batch.kubernetes.io)/.*|app.kubernetes.io/(name|instance|component|managed-by)|sidecar.istio.io/inject|istio.io/dataplane-mode|pod-template-hash|job-name|controller-uid)$')))
                           && (!has(self.annotations) || self.annotations.all(k, !k.matches('^(matriarch.dev/|linkerd.io/inject$|argocd.argoproj.io/sync-options|(pv|volume|volume.beta).kubernetes.io/|.*security.(alpha|beta).kubernetes.io/|k8s.v1.cni.cncf.io/)')))
+                      - message: 'an entry with secret applies to that Secret alone: move service and kinds to another entry'
+                        rule: '!has(self.secret) || !has(self.service) && (!has(self.kinds) || ''Secret'' in self.kinds)'
                     properties:
                       kinds:
                         description: Defaults to all four. `Pod` covers instances, poolers and Jobs.
@@ -2474,6 +3352,12 @@ spec:
                           - pooler-rw
                           - pooler-ro
                           - home
+                        type: string
+                      secret:
+                        description: Restricts the entry to the Secret `<cluster>-<secret>`.
+                        enum:
+                          - app
+                          - superuser
                         type: string
                       labels:
                         description: Labels to add.

@@ -30,6 +30,10 @@ _POSTGRESQL_ONLY: dict[str, Object] = {
     ".replication.reads": {"replication": {"reads": "strict"}},
     ".replication.replicaClusterWalHours": {"replication": {"replicaClusterWalHours": 24}},
     ".scheduling.spread": {"scheduling": {"spread": []}},
+    ".scheduling.podAffinity": {"scheduling": {"podAffinity": {}}},
+    ".scheduling.podAntiAffinity": {"scheduling": {"podAntiAffinity": {}}},
+    ".disruptionBudget": {"disruptionBudget": False},
+    ".passwords": {"passwords": {}},
     ".parameters": {"parameters": {"work_mem": "4MB"}},
     ".pgHba": {"pgHba": ["hostssl all all 10.0.0.0/8 reject"]},
     ".tls": {"tls": {"secretName": "orders-server"}},
@@ -43,6 +47,8 @@ _POSTGRESQL_ONLY: dict[str, Object] = {
 }
 _SQLITE_MESSAGES = {rule.field: rule.message for rule in SQLITE_SPEC}
 
+_REQUIRED = "requiredDuringSchedulingIgnoredDuringExecution"
+_NO_VALUES = {"topologyKey": "zone", "labelSelector": {"matchExpressions": [{"key": "app", "operator": "In"}]}}
 _SHIPPING = {"unencrypted": "i-accept-plaintext-backups"}
 
 CLUSTERS: tuple[Bad, ...] = (
@@ -385,6 +391,18 @@ CLUSTERS: tuple[Bad, ...] = (
         "a cluster's name cannot end in -pooler, because it may clash with another cluster's objects: choose another"
         " name",
         name="orders-pooler",
+    ),
+    cluster(
+        "metadata for a Secret and a Service",
+        {"metadata": [{"secret": "app", "service": "rw"}]},
+        "spec.metadata[0]",
+        "an entry with secret applies to that Secret alone: move service and kinds to another entry",
+    ),
+    cluster(
+        "Pod affinity without values",
+        {"scheduling": {"podAffinity": {_REQUIRED: [_NO_VALUES]}}},
+        f"spec.scheduling.podAffinity.{_REQUIRED}[0].labelSelector.matchExpressions[0]",
+        "values do not fit the operator: give In and NotIn at least one, and the others none",
     ),
     cluster(
         "a pool that keeps more than it may open",

@@ -8,7 +8,7 @@ from matriarch.api.cluster.scheduling import NodeRequirement
 from matriarch.api.cluster.services import ServiceSettings
 from tests.specs.api_manifests import Bad, cluster
 
-_INVALID_KEY, _RESERVED_KEY = (rule.message for rule in MetadataEntry.rules)
+_INVALID_KEY, _RESERVED_KEY, _ = (rule.message for rule in MetadataEntry.rules)
 _RESERVED_VARIABLE, _UNKNOWN_VOLUME = (rule.message for rule in containers.CONTAINER_RULES)
 _SIDECAR = {"name": "agent", "image": "agent:1"}
 

@@ -17,6 +17,7 @@ from matriarch.resources import names
 from matriarch.resources.online_import import IMPORT_OF
 from matriarch.resources.store_secrets import KEY
 
+_SUPERUSER = "the superuser's password"
 _BACKUP_KEY = "a backup key"
 
 
@@ -32,10 +33,12 @@ class SecretGuard:
         """Raise Refused if the spec's `field` may not use these entries of the Secret, which need not exist."""
         resources = await self._list("DatabaseCluster")
         clusters = [each["name"] for each in resources]
+        is_superusers = any(each["superuser"] == (name, entry) for each in resources for entry in entries)
         if any(read_key(secret, entry) for entry in entries):  # Only Backups and Restores name the earlier keys.
             resources = [*resources, *await self._list("Backup"), *await self._list("Restore")]
         key_entries = {entry for each in resources for holder, entry in each["keys"] if holder == name}
-        if content := protected_content(name, secret, entries, clusters, key_entries):
+        content = _SUPERUSER if is_superusers else protected_content(name, secret, entries, clusters, key_entries)
+        if content:
             message = f"{field} cannot name Secret {name}, which is for {content}. Use a Secret of your own."
             raise Refused(message, reason="SecretRefused")
 
@@ -56,7 +59,7 @@ def protected_content(
     former = [labels[label] for label in (names.CLUSTER_LABEL, names.BACKUP_OF_LABEL) if label in labels]
     for cluster in (*clusters, *former):  # A Secret can outlive its cluster.
         contents = {
-            names.superuser_secret(cluster): "the superuser's password",
+            **dict.fromkeys(names.both_names(names.superuser_secret(cluster)), _SUPERUSER),
             names.authority(cluster): "the CA's private key",
             generated_secret_name(cluster): _BACKUP_KEY,
         }
@@ -71,7 +74,9 @@ def protected_content(
 
 def _summary(resource: Object) -> Object:
     keys = set(_key_references([resource.get("spec"), resource.get("status")]))
-    return {"name": resource["metadata"]["name"], "keys": keys}
+    source = resource.get("spec", {}).get("passwords", {}).get("superuser", {}).get("secretKeyRef", {})
+    superuser = (source.get("name"), source.get("key", "password"))
+    return {"name": resource["metadata"]["name"], "keys": keys, "superuser": superuser}
 
 
 def _key_references(value: object) -> Iterator[tuple[str, str]]:

@@ -49,7 +49,7 @@ async def connect(
         env.kube.get("Service", namespace, f"{name}-rw"),
         env.kube.get("Secret", namespace, names.authority(name)),
         env.kube.get("Secret", namespace, names.backup_tls(name)),  # its ca.crt includes the CA of `spec.tls`
-        env.kube.get("Secret", namespace, names.superuser_secret(name)),
+        env.kube.get("Secret", namespace, names.superuser_secret(name, names.password_sources(cluster))),
     )
     if service is None or job_tls is None or not pki.text(authority, "tls.key"):
         raise Unavailable(f"cluster {name} has not started yet", reason="ClusterUnavailable")

@@ -37,10 +37,12 @@ def job_selector(cluster: DatabaseCluster) -> dict[str, str]:
 def pin_instance(pod_spec: Object, cluster: str, architecture: str | None) -> None:
     """Restrict an instance to `architecture` or, while that is unknown, to the architecture of the other instances.
 
-    The scheduler waives the second rule for the first instance.
+    The scheduler waives the second rule for the first instance. The user's required Pod affinity replaces it,
+    because the scheduler looks for one Pod that matches all required terms.
     """
     if architecture:
         pod_spec["nodeSelector"] = {NODE_LABEL: architecture, **pod_spec.get("nodeSelector", {})}
     else:
         same = {"labelSelector": {"matchLabels": names.selector(cluster)}, "topologyKey": NODE_LABEL}
-        pod_spec["affinity"]["podAffinity"] = {"requiredDuringSchedulingIgnoredDuringExecution": [same]}
+        affinity = pod_spec["affinity"].setdefault("podAffinity", {})
+        affinity.setdefault("requiredDuringSchedulingIgnoredDuringExecution", [same])

@@ -46,6 +46,16 @@ class Blueprint:
         return names.instances(self.name, self.defaults.instances)
 
     @property
+    def app_secret(self) -> str:
+        """The name of the generated Secret with the application's credentials."""
+        return names.app_secret(self.name, self.cluster.password_sources)
+
+    @property
+    def superuser_secret(self) -> str:
+        """The name of the generated Secret with the superuser's credentials."""
+        return names.superuser_secret(self.name, self.cluster.password_sources)
+
+    @property
     def owners(self) -> list[dict[str, object]]:
         """The owner references for objects that are deleted with the DatabaseCluster."""
         return owner_references(self.cluster.reference)

@@ -61,7 +61,7 @@ def disruption_budget(b: Blueprint, there: int = 0) -> Object | None:
     Pods, including those that are still being scaled down.
     """
     count = max(len(b.instances), there)
-    if count < 2:
+    if count < 2 or b.cluster.spec.disruption_budget is False:
         return None
     return {
         "apiVersion": "policy/v1",

@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import get_args
 
-from matriarch.api.cluster.metadata import ObjectKind
+from matriarch.api.cluster.metadata import MetadataEntry, ObjectKind
 from matriarch.api.cluster.spec import DatabaseCluster
 from matriarch.decide.objects import annotations_of
 from matriarch.resources import names
@@ -62,8 +62,7 @@ def _custom(cluster: DatabaseCluster, obj: Object) -> dict[str, dict[str, str]]:
     metadata = obj["metadata"]
     custom: dict[str, dict[str, str]] = {section: {} for section in _SECTIONS}
     for entry in cluster.spec.metadata or ():
-        named = entry.service is None or (kind, metadata.get("name")) == ("Service", f"{cluster.name}-{entry.service}")
-        if named and kind in (entry.kinds or KINDS):
+        if _only_object(cluster, entry) in (None, (kind, metadata.get("name"))) and kind in (entry.kinds or KINDS):
             custom["labels"] |= entry.labels or {}
             custom["annotations"] |= entry.annotations or {}
     if kind == "Pod" and SERVES_LABEL in cluster.metadata.labels:
@@ -73,6 +72,14 @@ def _custom(cluster: DatabaseCluster, obj: Object) -> dict[str, dict[str, str]]:
     if record := [f"{section}:{key}" for section, values in custom.items() for key in sorted(values)]:
         custom["annotations"][RECORD] = " ".join(record)
     return custom
+
+
+def _only_object(cluster: DatabaseCluster, entry: MetadataEntry) -> tuple[str, str] | None:
+    """Return the kind and name of the one object to which an entry is restricted, if it is."""
+    if entry.secret is not None:
+        name_of = names.app_secret if entry.secret == "app" else names.superuser_secret  # noqa: S105 - a name
+        return "Secret", name_of(cluster.name, cluster.password_sources)
+    return None if entry.service is None else ("Service", f"{cluster.name}-{entry.service}")
 
 
 def _recorded(obj: Object, section: str) -> list[str]:

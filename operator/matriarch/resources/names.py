@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
+from typing import Any
 
 NAME = re.compile(r"[a-z0-9]([-a-z0-9.]{0,251}[a-z0-9])?")
 """A valid Kubernetes object name."""
@@ -148,9 +149,25 @@ def member_host(cluster: str, namespace: str, name: str) -> str:
     return f"{name}.{members_service(cluster)}.{namespace}.svc"
 
 
-def app_secret(cluster: str) -> str:
-    """Return the name of the Secret with the application's credentials."""
-    return f"{cluster}-app"
+def password_sources(cluster: Mapping[str, Any] | None) -> set[str]:
+    """Return the Secrets that a stored DatabaseCluster names in `spec.passwords`."""
+    passwords = (cluster or {}).get("spec", {}).get("passwords") or {}
+    return {each["secretKeyRef"]["name"] for each in passwords.values()}
+
+
+def app_secret(cluster: str, sources: Collection[str] = ()) -> str:
+    """Return the name of the Secret with the application's credentials. `sources` are its `password_sources`."""
+    return _credentials_name(f"{cluster}-app", sources)
+
+
+def _credentials_name(usual: str, sources: Collection[str]) -> str:
+    """Avoid the usual name if it is that of a user's Secret, which the operator must not write."""
+    return f"{usual}-connection" if usual in sources else usual
+
+
+def both_names(usual: str) -> tuple[str, str]:
+    """Return the names that a generated credentials Secret can have, whatever the spec."""
+    return usual, _credentials_name(usual, [usual])
 
 
 def insights_secret(cluster: str) -> str:
@@ -158,9 +175,9 @@ def insights_secret(cluster: str) -> str:
     return f"{cluster}-insights"
 
 
-def superuser_secret(cluster: str) -> str:
+def superuser_secret(cluster: str, sources: Collection[str] = ()) -> str:
     """Return the name of the Secret with the superuser's credentials."""
-    return f"{cluster}-superuser"
+    return _credentials_name(f"{cluster}-superuser", sources)
 
 
 def members_service(cluster: str) -> str:

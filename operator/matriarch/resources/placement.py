@@ -8,10 +8,12 @@ from matriarch.resources.blueprint import Object
 
 _DEFAULT_SPREAD = [Spread(topology_key="kubernetes.io/hostname"), Spread(topology_key="topology.kubernetes.io/zone")]
 _SPREAD_WEIGHT = 100
+_POD_AFFINITY_FIELDS = {"pod_affinity", "pod_anti_affinity"}
+_AFFINITY_FIELDS = {"spread", "node_affinity", *_POD_AFFINITY_FIELDS}
 
 
 def placement(spec: DatabaseClusterSpec, affinity: Object | None = None, override: Scheduling | None = None) -> Object:
-    """Return the fields that come from `imagePullSecrets` and `scheduling`, except for `spread`.
+    """Return the fields that come from `imagePullSecrets` and `scheduling`, except for rules about other Pods.
 
     `affinity` has the Pod's rules about other Pods. `override` replaces `spec.scheduling`.
     """
@@ -19,7 +21,7 @@ def placement(spec: DatabaseClusterSpec, affinity: Object | None = None, overrid
     fields = {
         "imagePullSecrets": [{"name": secret.name} for secret in spec.image_pull_secrets or ()],
         "affinity": (affinity or {}) | node_affinity(scheduling),
-        **scheduling.model_dump(by_alias=True, exclude_none=True, exclude={"spread", "node_affinity"}),
+        **scheduling.model_dump(by_alias=True, exclude_none=True, exclude=_AFFINITY_FIELDS),
     }
     return {name: value for name, value in fields.items() if value}
 
@@ -29,6 +31,17 @@ def node_affinity(scheduling: Scheduling | None) -> Object:
     given = scheduling.node_affinity if scheduling else None
     rules = given.model_dump(by_alias=True, exclude_none=True) if given else {}
     return {"nodeAffinity": rules} if rules else {}
+
+
+def with_pod_affinity(affinity: Object, scheduling: Scheduling | None) -> Object:
+    """Return a Pod's `affinity` with the user's rules about other Pods after its own."""
+    given = (scheduling or Scheduling()).model_dump(by_alias=True, exclude_none=True, include=_POD_AFFINITY_FIELDS)
+    merged = dict(affinity)
+    for kind, rules in given.items():
+        for strength, terms in rules.items():
+            present = merged.get(kind, {})
+            merged[kind] = {**present, strength: [*present.get(strength, ()), *terms]}
+    return merged
 
 
 def anti_affinity(spread: list[Spread] | None, labels: dict[str, str]) -> Object:

@@ -16,7 +16,7 @@ from matriarch.resources.architecture import pin_instance
 from matriarch.resources.blueprint import Blueprint, Object
 from matriarch.resources.containers import container_security, customize_instance, pod_security, secret_volume
 from matriarch.resources.metadata import with_metadata
-from matriarch.resources.placement import anti_affinity, placement
+from matriarch.resources.placement import anti_affinity, placement, with_pod_affinity
 
 CONTAINER = "postgres"
 # Seconds. This covers a switchover and the shutdown after a failed one, or a single instance's final checkpoint.
@@ -60,7 +60,8 @@ def _ignore_temporary_instance(anti_affinity: Object) -> None:
     preferred = anti_affinity.get("preferredDuringSchedulingIgnoredDuringExecution", ())
     required = anti_affinity.get("requiredDuringSchedulingIgnoredDuringExecution", ())
     for term in (*required, *(weighted["podAffinityTerm"] for weighted in preferred)):
-        term["labelSelector"]["matchExpressions"] = [{"key": names.TEMPORARY_LABEL, "operator": "DoesNotExist"}]
+        expressions = term["labelSelector"].setdefault("matchExpressions", [])
+        expressions.append({"key": names.TEMPORARY_LABEL, "operator": "DoesNotExist"})
 
 
 def pod_hash(b: Blueprint, instance: str) -> str:
@@ -90,6 +91,7 @@ def _spec(b: Blueprint, instance: str) -> Object:
     }
     if _may_share_node(b, instance):
         spec["affinity"]["podAntiAffinity"] = {}
+    spec["affinity"] = with_pod_affinity(spec["affinity"], b.cluster.spec.scheduling)
     return customize_instance(spec, b.cluster.spec)
 
 
@@ -170,8 +172,8 @@ def _volumes(b: Blueprint, instance: str) -> list[Object]:
         {"name": "tmp", "emptyDir": {}},
         {"name": "shm", "emptyDir": {"medium": "Memory"}},
         secret_volume("tls", names.instance_tls(instance)),
-        secret_volume("app", names.app_secret(b.name)),
-        secret_volume("superuser", names.superuser_secret(b.name), optional=True),
+        secret_volume("app", b.app_secret),
+        secret_volume("superuser", b.superuser_secret, optional=True),
         secret_volume("insights", names.insights_secret(b.name), optional=True),
         # Optional, so that a promoted cluster can start without the credentials for its former source.
         *(

@@ -21,7 +21,7 @@ from matriarch.postgres.monitoring import METRICS_PORT
 from matriarch.resources import names
 from matriarch.resources.blueprint import Blueprint, Object
 from matriarch.resources.containers import container_security, pod_security, with_quota_limits
-from matriarch.resources.placement import anti_affinity, placement
+from matriarch.resources.placement import anti_affinity, placement, with_pod_affinity
 from matriarch.resources.pod import container_resources
 from matriarch.resources.rbac import bound_role, policy_rule
 from matriarch.resources.services import exposure
@@ -48,7 +48,7 @@ def pooler(b: Blueprint) -> list[Object]:
     made = [*_account(b, d), _settings(b, d)]
     for suffix in d.suffixes:
         made += [_deployment(b, d, suffix), _service(b, suffix)]
-        if d.instances > 1:
+        if d.instances > 1 and b.cluster.spec.disruption_budget is not False:
             made.append(_budget(b, suffix))
     return made
 
@@ -237,6 +237,7 @@ def _placement(b: Blueprint, d: PoolerDefaults, suffix: str) -> Object:
     spread = (own.spread if own else None) or []
     labels = names.pooler_selector(b.name, suffix)
     fields = placement(b.cluster.spec, anti_affinity([each for each in spread if each.rule != "required"], labels), own)
+    fields["affinity"] = with_pod_affinity(fields["affinity"], own)
     # Required anti-affinity could leave no domain for the extra Pod of a rolling update. These constraints also allow
     # one Pod per domain, but count each revision separately.
     constraints = [

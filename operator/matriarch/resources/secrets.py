@@ -32,7 +32,7 @@ def credentials(
 ) -> Object:
     """Build a Secret with the keys of `credential_data`. It has no owner, so it outlives the cluster."""
     pooler = b.defaults.pooler
-    suffixes = pooler.suffixes if pooler is not None and name == names.app_secret(b.name) else ()
+    suffixes = pooler.suffixes if pooler is not None and name == b.app_secret else ()
     data = credential_data(b.name, b.namespace, Login(user, password, database), authority, suffixes, home)
     return {**_secret(b, name, {}, owned=False), "data": data}
 
@@ -63,6 +63,7 @@ def credential_data(
     port = "5432"
     data = {
         "username": login.user,
+        "user": login.user,
         "password": login.password,
         "dbname": login.database,
         "host": host,

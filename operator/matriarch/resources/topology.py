@@ -9,7 +9,7 @@ from matriarch.resources.blueprint import Blueprint, Object
 from matriarch.resources.members import PARENT_LABEL, SERVES_LABEL, home_service
 from matriarch.resources.services import POSTGRES, exposure
 
-_NOT_INHERITED = ("cache", "services", "metadata", "parameters", "replication")
+_NOT_INHERITED = ("cache", "services", "metadata", "parameters", "passwords", "replication")
 _ROLE_OF_SERVICE = {"rw": "primary", "ro": "replica", "r": None}
 
 
@@ -47,7 +47,7 @@ def member(
     spec = {key: value for key, value in parent_spec.items() if key not in _NOT_INHERITED}
     spec |= {"superuserAccess": True, "tls": {"secretName": server_tls(b.name, name)}}
     replication = {k: v for k, v in parent_spec["replication"].items() if k not in ("mode", "multiPrimary", "sharded")}
-    metadata = [entry for entry in parent_spec.get("metadata") or () if "service" not in entry]
+    metadata = [entry for entry in parent_spec.get("metadata") or () if not entry.keys() & {"service", "secret"}]
     if "backup" in spec and not spec["backup"].get("encryption"):  # one generated key, instead of one for each member
         spec["backup"] = {**spec["backup"], "encryption": {"keySecret": {"name": f"{b.name}-backup-key"}}}
     optional = {"replication": replication, "metadata": metadata, "parameters": dict(parameters)}

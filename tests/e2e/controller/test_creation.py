@@ -44,6 +44,7 @@ def test_secret_has_all_connection_formats(orders: Cluster) -> None:
     secret = orders.credentials()
     assert set(secret) >= {
         *("username", "password", "dbname", "host", "port", "uri", "uri-libpq", "jdbc-uri", "pgpass", "service"),
+        "user",
     }
     assert secret["password"] in secret["uri"]
     assert "?" not in secret["uri"], "drivers hand options they don't know to the server"

@@ -950,6 +950,410 @@ spec:
                                                     maxLength: 63
                                                     pattern: ^([A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?)?$
                                                     type: string
+                            podAffinity:
+                              description: Pods to run near, as in a Pod.
+                              type: object
+                              properties:
+                                requiredDuringSchedulingIgnoredDuringExecution:
+                                  description: All must hold.
+                                  maxItems: 16
+                                  minItems: 1
+                                  type: array
+                                  x-kubernetes-list-type: atomic
+                                  items:
+                                    description: A set of Pods.
+                                    required:
+                                      - labelSelector
+                                      - topologyKey
+                                    type: object
+                                    properties:
+                                      labelSelector:
+                                        description: A label selector.
+                                        type: object
+                                        properties:
+                                          matchLabels:
+                                            description: All must match.
+                                            maxProperties: 32
+                                            type: object
+                                            additionalProperties:
+                                              maxLength: 63
+                                              pattern: ^([A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?)?$
+                                              type: string
+                                          matchExpressions:
+                                            description: All must match.
+                                            maxItems: 16
+                                            minItems: 1
+                                            type: array
+                                            x-kubernetes-list-type: atomic
+                                            items:
+                                              description: A condition on a label.
+                                              required:
+                                                - key
+                                                - operator
+                                              type: object
+                                              x-kubernetes-validations:
+                                                - message: 'values do not fit the operator: give In and NotIn at least one,
+                                                    and the others none'
+                                                  rule: (has(self.values) && self.values.size() > 0) == (self.operator in
+                                                    ['In', 'NotIn'])
+                                              properties:
+                                                key:
+                                                  description: The label.
+                                                  maxLength: 316
+                                                  pattern: ^([-a-z0-9.]+/)?[A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?$
+                                                  type: string
+                                                operator:
+                                                  description: The comparison.
+                                                  enum:
+                                                    - In
+                                                    - NotIn
+                                                    - Exists
+                                                    - DoesNotExist
+                                                  type: string
+                                                values:
+                                                  description: For `In` and `NotIn`.
+                                                  maxItems: 64
+                                                  type: array
+                                                  x-kubernetes-list-type: atomic
+                                                  items:
+                                                    maxLength: 63
+                                                    pattern: ^([A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?)?$
+                                                    type: string
+                                      topologyKey:
+                                        description: A node label.
+                                        maxLength: 316
+                                        pattern: ^([-a-z0-9.]+/)?[A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?$
+                                        type: string
+                                      namespaces:
+                                        description: Defaults to the cluster's.
+                                        maxItems: 16
+                                        minItems: 1
+                                        type: array
+                                        x-kubernetes-list-type: atomic
+                                        items:
+                                          maxLength: 253
+                                          minLength: 1
+                                          pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
+                                          type: string
+                                      namespaceSelector:
+                                        description: Namespaces by label. `{}` selects all.
+                                        type: object
+                                        properties:
+                                          matchLabels:
+                                            description: All must match.
+                                            maxProperties: 32
+                                            type: object
+                                            additionalProperties:
+                                              maxLength: 63
+                                              pattern: ^([A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?)?$
+                                              type: string
+                                preferredDuringSchedulingIgnoredDuringExecution:
+                                  description: Preferences.
+                                  maxItems: 16
+                                  minItems: 1
+                                  type: array
+                                  x-kubernetes-list-type: atomic
+                                  items:
+                                    description: A weighted term.
+                                    required:
+                                      - weight
+                                      - podAffinityTerm
+                                    type: object
+                                    properties:
+                                      weight:
+                                        description: The term's share of a node's score.
+                                        maximum: 100
+                                        minimum: 1
+                                        type: integer
+                                      podAffinityTerm:
+                                        description: A set of Pods.
+                                        required:
+                                          - labelSelector
+                                          - topologyKey
+                                        type: object
+                                        properties:
+                                          labelSelector:
+                                            description: A label selector.
+                                            type: object
+                                            properties:
+                                              matchLabels:
+                                                description: All must match.
+                                                maxProperties: 32
+                                                type: object
+                                                additionalProperties:
+                                                  maxLength: 63
+                                                  pattern: ^([A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?)?$
+                                                  type: string
+                                              matchExpressions:
+                                                description: All must match.
+                                                maxItems: 16
+                                                minItems: 1
+                                                type: array
+                                                x-kubernetes-list-type: atomic
+                                                items:
+                                                  description: A condition on a label.
+                                                  required:
+                                                    - key
+                                                    - operator
+                                                  type: object
+                                                  x-kubernetes-validations:
+                                                    - message: 'values do not fit the operator: give In and NotIn at least
+                                                        one, and the others none'
+                                                      rule: (has(self.values) && self.values.size() > 0) == (self.operator
+                                                        in ['In', 'NotIn'])
+                                                  properties:
+                                                    key:
+                                                      description: The label.
+                                                      maxLength: 316
+                                                      pattern: ^([-a-z0-9.]+/)?[A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?$
+                                                      type: string
+                                                    operator:
+                                                      description: The comparison.
+                                                      enum:
+                                                        - In
+                                                        - NotIn
+                                                        - Exists
+                                                        - DoesNotExist
+                                                      type: string
+                                                    values:
+                                                      description: For `In` and `NotIn`.
+                                                      maxItems: 64
+                                                      type: array
+                                                      x-kubernetes-list-type: atomic
+                                                      items:
+                                                        maxLength: 63
+                                                        pattern: ^([A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?)?$
+                                                        type: string
+                                          topologyKey:
+                                            description: A node label.
+                                            maxLength: 316
+                                            pattern: ^([-a-z0-9.]+/)?[A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?$
+                                            type: string
+                                          namespaces:
+                                            description: Defaults to the cluster's.
+                                            maxItems: 16
+                                            minItems: 1
+                                            type: array
+                                            x-kubernetes-list-type: atomic
+                                            items:
+                                              maxLength: 253
+                                              minLength: 1
+                                              pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
+                                              type: string
+                                          namespaceSelector:
+                                            description: Namespaces by label. `{}` selects all.
+                                            type: object
+                                            properties:
+                                              matchLabels:
+                                                description: All must match.
+                                                maxProperties: 32
+                                                type: object
+                                                additionalProperties:
+                                                  maxLength: 63
+                                                  pattern: ^([A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?)?$
+                                                  type: string
+                            podAntiAffinity:
+                              description: Pods to stay away from, in addition to `spread`.
+                              type: object
+                              properties:
+                                requiredDuringSchedulingIgnoredDuringExecution:
+                                  description: All must hold.
+                                  maxItems: 16
+                                  minItems: 1
+                                  type: array
+                                  x-kubernetes-list-type: atomic
+                                  items:
+                                    description: A set of Pods.
+                                    required:
+                                      - labelSelector
+                                      - topologyKey
+                                    type: object
+                                    properties:
+                                      labelSelector:
+                                        description: A label selector.
+                                        type: object
+                                        properties:
+                                          matchLabels:
+                                            description: All must match.
+                                            maxProperties: 32
+                                            type: object
+                                            additionalProperties:
+                                              maxLength: 63
+                                              pattern: ^([A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?)?$
+                                              type: string
+                                          matchExpressions:
+                                            description: All must match.
+                                            maxItems: 16
+                                            minItems: 1
+                                            type: array
+                                            x-kubernetes-list-type: atomic
+                                            items:
+                                              description: A condition on a label.
+                                              required:
+                                                - key
+                                                - operator
+                                              type: object
+                                              x-kubernetes-validations:
+                                                - message: 'values do not fit the operator: give In and NotIn at least one,
+                                                    and the others none'
+                                                  rule: (has(self.values) && self.values.size() > 0) == (self.operator in
+                                                    ['In', 'NotIn'])
+                                              properties:
+                                                key:
+                                                  description: The label.
+                                                  maxLength: 316
+                                                  pattern: ^([-a-z0-9.]+/)?[A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?$
+                                                  type: string
+                                                operator:
+                                                  description: The comparison.
+                                                  enum:
+                                                    - In
+                                                    - NotIn
+                                                    - Exists
+                                                    - DoesNotExist
+                                                  type: string
+                                                values:
+                                                  description: For `In` and `NotIn`.
+                                                  maxItems: 64
+                                                  type: array
+                                                  x-kubernetes-list-type: atomic
+                                                  items:
+                                                    maxLength: 63
+                                                    pattern: ^([A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?)?$
+                                                    type: string
+                                      topologyKey:
+                                        description: A node label.
+                                        maxLength: 316
+                                        pattern: ^([-a-z0-9.]+/)?[A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?$
+                                        type: string
+                                      namespaces:
+                                        description: Defaults to the cluster's.
+                                        maxItems: 16
+                                        minItems: 1
+                                        type: array
+                                        x-kubernetes-list-type: atomic
+                                        items:
+                                          maxLength: 253
+                                          minLength: 1
+                                          pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
+                                          type: string
+                                      namespaceSelector:
+                                        description: Namespaces by label. `{}` selects all.
+                                        type: object
+                                        properties:
+                                          matchLabels:
+                                            description: All must match.
+                                            maxProperties: 32
+                                            type: object
+                                            additionalProperties:
+                                              maxLength: 63
+                                              pattern: ^([A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?)?$
+                                              type: string
+                                preferredDuringSchedulingIgnoredDuringExecution:
+                                  description: Preferences.
+                                  maxItems: 16
+                                  minItems: 1
+                                  type: array
+                                  x-kubernetes-list-type: atomic
+                                  items:
+                                    description: A weighted term.
+                                    required:
+                                      - weight
+                                      - podAffinityTerm
+                                    type: object
+                                    properties:
+                                      weight:
+                                        description: The term's share of a node's score.
+                                        maximum: 100
+                                        minimum: 1
+                                        type: integer
+                                      podAffinityTerm:
+                                        description: A set of Pods.
+                                        required:
+                                          - labelSelector
+                                          - topologyKey
+                                        type: object
+                                        properties:
+                                          labelSelector:
+                                            description: A label selector.
+                                            type: object
+                                            properties:
+                                              matchLabels:
+                                                description: All must match.
+                                                maxProperties: 32
+                                                type: object
+                                                additionalProperties:
+                                                  maxLength: 63
+                                                  pattern: ^([A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?)?$
+                                                  type: string
+                                              matchExpressions:
+                                                description: All must match.
+                                                maxItems: 16
+                                                minItems: 1
+                                                type: array
+                                                x-kubernetes-list-type: atomic
+                                                items:
+                                                  description: A condition on a label.
+                                                  required:
+                                                    - key
+                                                    - operator
+                                                  type: object
+                                                  x-kubernetes-validations:
+                                                    - message: 'values do not fit the operator: give In and NotIn at least
+                                                        one, and the others none'
+                                                      rule: (has(self.values) && self.values.size() > 0) == (self.operator
+                                                        in ['In', 'NotIn'])
+                                                  properties:
+                                                    key:
+                                                      description: The label.
+                                                      maxLength: 316
+                                                      pattern: ^([-a-z0-9.]+/)?[A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?$
+                                                      type: string
+                                                    operator:
+                                                      description: The comparison.
+                                                      enum:
+                                                        - In
+                                                        - NotIn
+                                                        - Exists
+                                                        - DoesNotExist
+                                                      type: string
+                                                    values:
+                                                      description: For `In` and `NotIn`.
+                                                      maxItems: 64
+                                                      type: array
+                                                      x-kubernetes-list-type: atomic
+                                                      items:
+                                                        maxLength: 63
+                                                        pattern: ^([A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?)?$
+                                                        type: string
+                                          topologyKey:
+                                            description: A node label.
+                                            maxLength: 316
+                                            pattern: ^([-a-z0-9.]+/)?[A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?$
+                                            type: string
+                                          namespaces:
+                                            description: Defaults to the cluster's.
+                                            maxItems: 16
+                                            minItems: 1
+                                            type: array
+                                            x-kubernetes-list-type: atomic
+                                            items:
+                                              maxLength: 253
+                                              minLength: 1
+                                              pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
+                                              type: string
+                                          namespaceSelector:
+                                            description: Namespaces by label. `{}` selects all.
+                                            type: object
+                                            properties:
+                                              matchLabels:
+                                                description: All must match.
+                                                maxProperties: 32
+                                                type: object
+                                                additionalProperties:
+                                                  maxLength: 63
+                                                  pattern: ^([A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?)?$
+                                                  type: string
                             tolerations:
                               description: Tolerations of the Pods.
                               maxItems: 16

@@ -46,6 +46,8 @@ class MetadataEntry(Model):
     """Defaults to all four. `Pod` covers instances, poolers and Jobs."""
     service: ServiceName | None = None
     """Restricts the entry to the Service `<cluster>-<service>`."""
+    secret: Literal["app", "superuser"] | None = None
+    """Restricts the entry to the Secret `<cluster>-<secret>`."""
     labels: Labels | None = None
     """Labels to add."""
     annotations: Annotations | None = None
@@ -56,4 +58,11 @@ class MetadataEntry(Model):
             dict.fromkeys(_RESERVED, LABEL_KEY), "a key is invalid: use the form example.com/team", must_match=True
         ),
         _key_rule(_RESERVED, "a key is reserved (see docs/cluster/production.md): remove it", must_match=False),
+        Rule(
+            cel="!has(self.secret) || !has(self.service) && (!has(self.kinds) || 'Secret' in self.kinds)",
+            message="an entry with secret applies to that Secret alone: move service and kinds to another entry",
+            broken=lambda e: (
+                e.secret is not None and (e.service is not None or "Secret" not in (e.kinds or ["Secret"]))
+            ),
+        ),
     )

@@ -83,6 +83,6 @@ class Pooler(Model):
     )
     resources: PoolerResources | None = None
     scheduling: Scheduling | None = None
-    """Replaces the whole of `spec.scheduling` for poolers. By default they inherit it, except for `spread`."""
+    """Replaces `spec.scheduling` for poolers. By default they inherit it, except for `spread` and Pod affinity."""
 
     rules: ClassVar[tuple[Rule, ...]] = POOLER

@@ -6,7 +6,7 @@ from typing import Annotated, ClassVar, Literal
 
 from pydantic import Field
 
-from matriarch.api.cluster.metadata import LABEL_KEY, LabelValue
+from matriarch.api.cluster.metadata import LABEL_KEY, Labels, LabelValue
 from matriarch.api.model import LIST_ATOMIC, Int64, Model, ObjectName, Rule, list_map
 
 _SHORT_LIST = Field(min_length=1, max_length=16, json_schema_extra=LIST_ATOMIC)
@@ -96,12 +96,79 @@ class NodeAffinity(Model):
     """Nodes that Pods prefer."""
 
 
+class LabelRequirement(Model):
+    """A condition on a label."""
+
+    key: Annotated[str, Field(max_length=316, pattern=LABEL_KEY)]
+    """The label."""
+    operator: Literal["In", "NotIn", "Exists", "DoesNotExist"]
+    """The comparison."""
+    values: Annotated[list[LabelValue], Field(max_length=64, json_schema_extra=LIST_ATOMIC)] | None = None
+    """For `In` and `NotIn`."""
+
+    rules: ClassVar[tuple[Rule, ...]] = (
+        Rule(
+            cel="(has(self.values) && self.values.size() > 0) == (self.operator in ['In', 'NotIn'])",
+            message="values do not fit the operator: give In and NotIn at least one, and the others none",
+            broken=lambda r: not _fits(r.operator, r.values or []),
+        ),
+    )
+
+
+class LabelSelector(Model):
+    """A label selector."""
+
+    match_labels: Labels | None = None
+    """All must match."""
+    match_expressions: Annotated[list[LabelRequirement], _SHORT_LIST] | None = None
+    """All must match."""
+
+
+class NamespaceSelector(Model):
+    """Namespaces by label. `{}` selects all."""
+
+    match_labels: Labels | None = None
+    """All must match."""
+
+
+class PodTerm(Model):
+    """A set of Pods."""
+
+    label_selector: LabelSelector
+    topology_key: Annotated[str, Field(max_length=316, pattern=LABEL_KEY)]
+    """A node label."""
+    namespaces: Annotated[list[ObjectName], _SHORT_LIST] | None = None
+    """Defaults to the cluster's."""
+    namespace_selector: NamespaceSelector | None = None
+
+
+class PreferredPods(Model):
+    """A weighted term."""
+
+    weight: Annotated[int, Field(ge=1, le=100)]
+    """The term's share of a node's score."""
+    pod_affinity_term: PodTerm
+
+
+class PodAffinity(Model):
+    """Rules about other Pods, as in a Pod."""
+
+    required_during_scheduling_ignored_during_execution: Annotated[list[PodTerm], _SHORT_LIST] | None = None
+    """All must hold."""
+    preferred_during_scheduling_ignored_during_execution: Annotated[list[PreferredPods], _SHORT_LIST] | None = None
+    """Preferences."""
+
+
 class Scheduling(Model):
     """Where the cluster's Pods run, including Jobs."""
 
     node_selector: Annotated[dict[str, Annotated[str, Field(max_length=63)]], Field(max_length=16)] | None = None
     """Labels that a node must have."""
     node_affinity: NodeAffinity | None = None
+    pod_affinity: PodAffinity | None = None
+    """Pods to run near, as in a Pod."""
+    pod_anti_affinity: PodAffinity | None = None
+    """Pods to stay away from, in addition to `spread`."""
     tolerations: Annotated[list[Toleration], Field(max_length=16, json_schema_extra=LIST_ATOMIC)] | None = None
     """Tolerations of the Pods."""
     spread: Annotated[list[Spread], Field(max_length=4, json_schema_extra=list_map("topologyKey"))] | None = None

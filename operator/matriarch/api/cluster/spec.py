@@ -20,6 +20,7 @@ from matriarch.api.cluster.major_upgrade import VERSION_IS_NOT_LOWERED, UpgradeR
 from matriarch.api.cluster.metadata import MetadataEntry
 from matriarch.api.cluster.monitoring import Monitoring
 from matriarch.api.cluster.objectives import Objectives
+from matriarch.api.cluster.passwords import Passwords
 from matriarch.api.cluster.pooler import Pooler
 from matriarch.api.cluster.postgresql import HbaRules, Parameters, Tls
 from matriarch.api.cluster.replica import Replica
@@ -97,6 +98,8 @@ class DatabaseClusterSpec(Model):
     storage: Storage
     resources: Resources | None = None
     scheduling: Scheduling | None = None
+    disruption_budget: bool | None = None
+    """Defaults to true. If false, a node drain can evict all instances and poolers at once."""
     parameters: Parameters | None = None
     """PostgreSQL parameters, as strings, numbers or booleans."""
     pg_hba: HbaRules | None = None
@@ -104,6 +107,7 @@ class DatabaseClusterSpec(Model):
     tls: Tls | None = None
     superuser_access: bool | None = None
     """Lets `postgres` log in with the password in the Secret `<cluster>-superuser`. Defaults to false."""
+    passwords: Passwords | None = None
     bootstrap: ClusterBootstrap | None = None
     pooler: Pooler | None = None
     """PgBouncer pooling. Off by default."""
@@ -187,3 +191,9 @@ class DatabaseCluster(Resource):
     @property
     def is_replica(self) -> bool:
         return self.spec.replica is not None and self.spec.replica.enabled
+
+    @property
+    def password_sources(self) -> set[str]:
+        """The Secrets that `spec.passwords` names."""
+        passwords = self.spec.passwords or Passwords()
+        return {each.secret_key_ref.name for each in (passwords.owner, passwords.superuser) if each is not None}

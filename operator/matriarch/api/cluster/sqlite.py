@@ -13,6 +13,7 @@ IS_SQLITE = "(has(self.engine) && self.engine == 'sqlite')"
 
 _ONE_FILE = "a SQLite database is one file on one volume"
 _NO_SERVER = "SQLite has no server"
+_BESIDE_APPLICATION = "its Pod runs on the application's node"
 _POSTGRESQL_ONLY = {
     "version": "the operator's image sets the SQLite version",
     "upgradeRehearsal": "the operator's image sets the SQLite version",
@@ -28,11 +29,15 @@ _POSTGRESQL_ONLY = {
     "replication.reads": _ONE_FILE,
     "replication.replicaClusterWalHours": _ONE_FILE,
     "scheduling.spread": _ONE_FILE,
+    "scheduling.podAffinity": _BESIDE_APPLICATION,
+    "scheduling.podAntiAffinity": _BESIDE_APPLICATION,
+    "disruptionBudget": _ONE_FILE,
     "parameters": "each connection sets its own pragmas",
     "pgHba": _NO_SERVER,
     "tls": _NO_SERVER,
     "monitoring.queries": "custom metrics are read from a PostgreSQL server",
     "superuserAccess": "SQLite has no roles",
+    "passwords": "SQLite has no roles",
     "bootstrap": "SQLite has no roles or database names, and needs a Restore in place of fromStore",
     "pooler": _NO_SERVER,
     "services": _NO_SERVER,

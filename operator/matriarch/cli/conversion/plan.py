@@ -85,7 +85,7 @@ def plan_conversion(
         },
     )
     inherited = source["spec"] if source else {"version": survey.version}
-    ordinary = {key: value for key, value in inherited.items() if key not in ("hibernate", "services")}
+    ordinary = {key: value for key, value in inherited.items() if key not in ("hibernate", "services", "passwords")}
     spec, left_out = converted_spec(ordinary | overrides, replication)
     cluster = manifest("DatabaseCluster", target, spec)
     obstacles += _spec_problems(spec, survey, options.mode)

@@ -26,7 +26,7 @@ from matriarch.common.errors import MatriarchError, Refused
 from matriarch.kube.client import Object
 from matriarch.kube.current_status import with_current_status
 from matriarch.postgres.conninfo import pgpass_field
-from matriarch.resources.names import app_secret
+from matriarch.resources.names import app_secret, password_sources
 
 # These variables would send psql elsewhere, or override the password or the TLS settings.
 _CONFLICTING = ("PGHOSTADDR", "PGSERVICE", "PGPASSWORD", "PGREQUIRESSL", "PGTARGETSESSIONATTRS", "PGSSLCRL")
@@ -85,11 +85,12 @@ def require_server(cluster: Object, *, replica: bool) -> None:
 
 
 async def read_login(kube: PodClient, namespace: str, name: str) -> Login:
-    secret = await kube.get("Secret", namespace, app_secret(name)) or {}
+    secret_name = app_secret(name, password_sources(await kube.get("DatabaseCluster", namespace, name)))
+    secret = await kube.get("Secret", namespace, secret_name) or {}
     data = {key: base64.b64decode(value).decode(errors="replace") for key, value in (secret.get("data") or {}).items()}
     if not all(data.get(key) for key in ("username", "dbname", "password")):
         raise Refused(
-            f"The Secret {app_secret(name)} has no credentials yet. See `matriarch status {name}`.", reason="NotFound"
+            f"The Secret {secret_name} has no credentials yet. See `matriarch status {name}`.", reason="NotFound"
         )
     return Login(data["username"], data["dbname"], data["password"], data.get("ca.crt", ""))
 
@@ -121,7 +122,8 @@ def connect(
             if ca_file is None:
                 note("The URL does not verify the certificate. For node-postgres, append &uselibpqcompat=true.")
             if not show_password:
-                note(f"The password is in the Secret {app_secret(name)}. --show-password adds it to the URL.")
+                secret_name = app_secret(name, password_sources(cluster))
+                note(f"The password is in the Secret {secret_name}. --show-password adds it to the URL.")
             await asyncio.Event().wait()
 
     call(work, namespace, interrupted="the local port is closed")

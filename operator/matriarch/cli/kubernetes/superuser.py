@@ -36,7 +36,10 @@ async def superuser_credentials(kube: PodClient, namespace: str, cluster: str) -
     """Return the password, and a short-lived certificate from the cluster's CA. Raises Unavailable."""
     authority = await kube.get("Secret", namespace, names.authority(cluster))
     job_tls = await kube.get("Secret", namespace, names.backup_tls(cluster))  # includes the CA of `spec.tls`
-    superuser = await kube.get("Secret", namespace, names.superuser_secret(cluster))  # only with `superuserAccess`
+    sources = names.password_sources(await kube.get("DatabaseCluster", namespace, cluster))
+    superuser = await kube.get(
+        "Secret", namespace, names.superuser_secret(cluster, sources)
+    )  # only with `superuserAccess`
     signer = pki.Pair(pki.text(authority, "tls.crt"), pki.text(authority, "tls.key"))
     if not pki.key_matches(signer) or not pki.text(job_tls, "ca.crt"):
         raise Unavailable(

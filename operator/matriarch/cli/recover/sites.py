@@ -45,15 +45,20 @@ async def share_password(context: Context, step: RecoveryStep) -> StepResult:
     """A promoted cluster sets the password of its own Secret, which would lock out the existing clients."""
     kube = context.kube
     namespace = context.namespace
-    name = names.app_secret(step.subject)
+    cluster = await kube.get("DatabaseCluster", namespace, step.subject) or {}
+    name = names.app_secret(step.subject, names.password_sources(cluster))
     async with _first_site(context, step) as first:
-        source = await first.kube.get("Secret", first.namespace, names.app_secret(first.cluster))
+        sources = names.password_sources(await first.kube.get("DatabaseCluster", first.namespace, first.cluster))
+        source = await first.kube.get("Secret", first.namespace, names.app_secret(first.cluster, sources))
     own = await kube.get("Secret", namespace, name)
     password = pki.text(source, "password")
     username = pki.text(source, "username")  # after a rotation, one of the owner's login roles
     if not password or acting_role(pki.text(own, "username")) != acting_role(username):
         return done(f"The password was not copied, because the Secret {name} is for another role.")
     if (pki.text(own, "username"), pki.text(own, "password")) != (username, password):
+        if given := cluster.get("spec", {}).get("passwords", {}).get("owner"):
+            secret = given["secretKeyRef"]["name"]
+            return done(f"The sites have different credentials. Clients of {step.subject} need the Secret {secret}.")
         await kube.patch("Secret", namespace, name, {"stringData": {"username": username, "password": password}})
     # A change to a Pod makes the kubelet refresh its mounted Secrets now, instead of within two minutes.
     refresh = {"metadata": {"annotations": {"matriarch.dev/password-copied": datetime.now(UTC).isoformat()}}}

@@ -96,6 +96,7 @@ async def execute_action(action: Action, view: ClusterView, env: Env, memory: Sa
                 return await execute_action(event, view, env, memory)
         case KeepPasswords():
             await passwords.save_passwords(view, env)
+            await passwords.refresh_mounts(view, env)
         case CreateLease(bootstrap, follow, restore):
             begun = following.initial(bootstrap) if follow else lease_changes.initial(bootstrap, restore)
             await _create_lease(begun, view, env)
@@ -172,7 +173,7 @@ def _could_begin(instance: str, view: ClusterView) -> bool:
     The claim may have been deleted while the current Pod runs. A foreign Secret with the name of the application Secret
     is sufficient, because the current Pod uses it too.
     """
-    app = Ref("Secret", names.app_secret(view.blueprint.name))
+    app = Ref("Secret", view.blueprint.app_secret)
     own = (Ref("PersistentVolumeClaim", instance), Ref("Secret", names.instance_tls(instance)))
     return all(ref in view.existing for ref in own) and (app in view.existing or app in view.facts.taken)
 
@@ -288,7 +289,8 @@ async def delete_kept_secrets(namespace: str, cluster: str, env: Env) -> None:
 
     A Secret without the cluster's label is skipped, because it may have another owner by now.
     """
-    for secret in (names.app_secret(cluster), names.superuser_secret(cluster), names.authority(cluster)):
+    logins = (*names.both_names(names.app_secret(cluster)), *names.both_names(names.superuser_secret(cluster)))
+    for secret in (*logins, names.authority(cluster)):
         there = await env.kube.get("Secret", namespace, secret)
         if there is not None and labels_of(there).get(names.CLUSTER_LABEL) == cluster:
             await env.kube.delete("Secret", namespace, secret, uid=there["metadata"]["uid"])

@@ -21,11 +21,12 @@ from matriarch.controller.cluster import facts as cluster_facts
 from matriarch.controller.cluster.credentials import passwords
 from matriarch.controller.cluster.credentials.certificates import certificates_of, status_credentials
 from matriarch.controller.cluster.credentials.own_certificate import plan_own_certificate
+from matriarch.controller.cluster.credentials.password_sources import ownership_conflicts, read_given_passwords
 from matriarch.controller.cluster.objects import ownership
 from matriarch.controller.cluster.objects.desired import (
     credential_secrets,
     desired_objects,
-    password_of,
+    desired_password,
     surplus_objects,
 )
 from matriarch.controller.cluster.objects.drift import (
@@ -169,6 +170,7 @@ async def _gather(resource: Object, env: Env, closed_by: tuple[str, str], *, acc
     blueprint = Blueprint(cluster, defaults, image, env.settings.slice_family, own, preload, reset)
     blueprint = with_temporary_instance(blueprint)
     refused += source_conflicts(blueprint)
+    refused += [] if accepted else ownership_conflicts(blueprint, existing)
     facts = ClusterSnapshot(
         desired=desired_cluster(blueprint),
         instances=(),
@@ -193,9 +195,11 @@ async def _gather(resource: Object, env: Env, closed_by: tuple[str, str], *, acc
     view.architectures = await architecture.read_architectures(view, env)
     refused += [] if accepted else architecture.selector_conflicts(view)
     facts = replace(facts, instances=instances)
-    advice = filter(None, (volume_replacement.advice(facts), architecture.mixed_advice(view)))
+    given = await read_given_passwords(blueprint, env.kube, superuser_access=defaults.superuser_access)
+    view.given_passwords = given.values
+    advice = filter(None, (*given.advice, volume_replacement.advice(facts), architecture.mixed_advice(view)))
     facts = replace(facts, desired=replace(facts.desired, advice=(*facts.desired.advice, *advice)))
-    without = tuple(s for s in credential_secrets(blueprint) if not password_of(existing.get(Ref("Secret", s))))
+    without = tuple(s for s in credential_secrets(blueprint) if not desired_password(view, s))
     await plan_own_certificate(view, env)
     wanted = desired_objects(view, instances, valid=not refused)
     authority, leaves = certificates_of(view, now)
@@ -231,6 +235,7 @@ async def _gather(resource: Object, env: Env, closed_by: tuple[str, str], *, acc
         policy_noted=lease is None
         or annotations_of(lease).items() >= lease_notes(view.blueprint, lease["metadata"]["uid"]).items(),
         passwords=without,
+        awaited_passwords=given.missing,
         kept_passwords=tuple(s for s in without if passwords.saved_password(view, s)),
         passwords_changed=bool(passwords.pending_changes(view, taken)),
     )

@@ -50,6 +50,7 @@ FULL_RECONCILES_PER_SECOND = 2.0  # clusters settle only if full reconciles woul
 SECONDS_PER_CLUSTER = 2.0  # between two periodic full reconciles, for all settled clusters together
 LONGEST_INTERVAL = 1800.0  # seconds between two full reconciles of a cluster, however many there are
 OWN_CERTIFICATE_INTERVAL = 60.0  # seconds between full reconciles with `spec.tls`, whose Secret is not watched
+GIVEN_PASSWORD_INTERVAL = 60.0  # the same with `spec.passwords`
 
 _LONGEST_UNDECIDED = 30.0  # seconds, even with a longer sync interval
 _BATCH = 0.25  # seconds; the checks within this time share a wake-up
@@ -64,6 +65,8 @@ def settle(key: Key, view: ClusterView, plan: Plan, requeue: float | None, env: 
     interval = min(len(env.settled) * SECONDS_PER_CLUSTER, LONGEST_INTERVAL)
     if view.certificate_condition is not None or view.server_certificate != ServerCertificate():
         interval = min(interval, OWN_CERTIFICATE_INTERVAL)
+    if view.blueprint.cluster.password_sources:
+        interval = min(interval, GIVEN_PASSWORD_INTERVAL)
     if interval <= requeue or plan.actions or _needs_polling(view):
         return requeue
     if _plan(view) != replace(plan, requeue=requeue):
@@ -95,6 +98,7 @@ def _remembered(view: ClusterView, own_status: Object) -> ClusterView:
         wanted={},
         existing={},
         answers={},
+        given_passwords={},
         lease=None if view.lease is None else replace(view.lease, manifest={}),
         lease_object=None,
     )

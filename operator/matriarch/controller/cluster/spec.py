@@ -17,9 +17,11 @@ from matriarch.controller.backup import store as backup_store
 from matriarch.controller.bootstrap.state import awaited_restore
 from matriarch.decide.cluster.facts import DesiredCluster, Instance
 from matriarch.decide.conditions import LOSS_SEEN
+from matriarch.decide.restore.scheduled_jobs import HOLD_PARAMETERS
 from matriarch.kube.client import Object
 from matriarch.postgres.config import parameters
 from matriarch.postgres.config.pgbouncer_parameters import setting_problem
+from matriarch.postgres.config.preload import unloaded_module_advice
 from matriarch.postgres.config.settings import SHARED_DEFAULTS
 from matriarch.postgres.config.tls_parameters import lacks_ecdsa_cipher
 from matriarch.postgres.version import VERSIONS
@@ -134,8 +136,17 @@ def _number(defaults: ClusterDefaults, name: str) -> Decimal:
         return Decimal(0)
 
 
+def module_advice(b: Blueprint) -> list[str]:
+    """Name the parameters of unloaded modules, except those with which a Restore holds every possible scheduler."""
+    own = {name: value for name, value in b.defaults.parameters.items() if HOLD_PARAMETERS.get(name) != value}
+    return unloaded_module_advice(own, b.preload.libraries)
+
+
 def _advice(b: Blueprint) -> list[str]:
-    found = []
+    found = module_advice(b)
+    passwords = b.cluster.spec.passwords
+    if passwords is not None and passwords.superuser is not None and not b.defaults.superuser_access:
+        found.append("spec.passwords.superuser is unused: set superuserAccess: true to let postgres log in with it.")
     if len(b.instances) == 2 and b.defaults.sync.durability == "required":
         found.append("With two instances and durability required, writes wait whenever either instance is unavailable.")
     limits = (b.cluster.spec.resources.limits if b.cluster.spec.resources is not None else None) or {}

@@ -285,7 +285,7 @@ def _endpoints(view: ClusterView) -> Object:
             "any": f"{b.name}-r.{b.namespace}.svc",
             "pooledWrite": names.pooler_host(b.name, b.namespace, "rw") if "rw" in suffixes else None,
             "pooledRead": names.pooler_host(b.name, b.namespace, "ro") if "ro" in suffixes else None,
-            "secret": names.app_secret(b.name),
+            "secret": b.app_secret,
         }
     )
 

@@ -36,6 +36,7 @@ class ClusterView:
     answers: dict[str, Mapping[str, Any]] = field(default_factory=dict)
     server_certificate: ServerCertificate = field(default_factory=ServerCertificate)  # what the Secrets should hold
     certificate_condition: Condition | None = None  # set if the spec has `tls`
+    given_passwords: Mapping[str, str] = field(default_factory=dict, repr=False)  # by generated Secret
     restore_name: str = ""  # name of the Restore that has suspended this cluster
     closed_by: str = ""  # uid of the Restore that blocks client connections
     sync: Object | None = None  # the new `status.sync`

@@ -110,7 +110,8 @@ def _credentials(kind: JobKind, context: BackupContext) -> tuple[str | None, str
     """Return the Secrets that hold the client certificate and the password."""
     if kind.certificate == "superuser":
         needs_password = context.defaults is not None and context.defaults.superuser_access
-        return credentials.secret_name(context.name), names.superuser_secret(context.name) if needs_password else None
+        superuser = names.superuser_secret(context.name, names.password_sources(context.cluster_object))
+        return credentials.secret_name(context.name), superuser if needs_password else None
     return names.backup_tls(context.name) if kind.certificate == "backup" else None, None
 
 

@@ -109,6 +109,6 @@ async def _certificate(env: Env, gathered: Gathered, seconds: int) -> dict[str, 
 def _with_application_secret(template: JobTemplate, cluster: str) -> Object:
     """Build the Job with the application's login, which the clean-ups use."""
     manifest = job(template)
-    volume = secret_volume("app", names.app_secret(cluster), ("uri", "ca.crt"))
+    volume = secret_volume("app", names.app_secret(cluster, template.password_sources), ("uri", "ca.crt"))
     mount_volume(manifest["spec"]["template"]["spec"], volume, CREDENTIALS_FOLDER)
     return manifest

@@ -31,8 +31,8 @@ RESTORED_FROM = "matriarch.dev/restored-from"
 
 _PRELOAD = "shared_preload_libraries"
 _GIB = 1024**3
-_OWN = ("primary", "replica", "hibernate", "services")
-"""Spec fields that describe the source cluster's current roles and public addresses. They are not copied."""
+_OWN = ("primary", "replica", "hibernate", "services", "passwords")
+"""Spec fields that describe the source cluster's current roles, addresses and credentials. They are not copied."""
 
 
 def new_cluster_manifest(

@@ -46,7 +46,7 @@ class SecretPlan:
 
 
 def secret_name(role: DatabaseRole, cluster: Cluster) -> str:
-    return names.app_secret(cluster.name) if role.spec.name == cluster.owner else f"{role.metadata.name}-credentials"
+    return cluster.app_secret if role.spec.name == cluster.owner else f"{role.metadata.name}-credentials"
 
 
 def belongs_to(secret: Object, role: DatabaseRole, cluster: Cluster) -> bool:

@@ -29,7 +29,6 @@ from matriarch.decide.operations.holder import DECLARATIONS
 from matriarch.decide.verdict import Verdict
 from matriarch.kube.client import Object
 from matriarch.kube.errors import ApiError, NotFound
-from matriarch.resources import names
 
 ROLES_OF_CLUSTER = "RolesOfCluster"
 """The kind of the queue key for all DatabaseRoles of one cluster."""
@@ -118,9 +117,9 @@ async def _synchronize(env: Env, resource: Object, views: list[RoleView], now: d
     cluster = read_cluster(resource)
     servers: list[Connect] = [partial(sql.connect, env, each) for each in await sql.writable_clusters(env, resource)]
     existing = await _read_secrets(env, cluster, views)
-    application = existing[names.app_secret(cluster.name)]
+    application = existing[cluster.app_secret]
     if application is None or not password_of(application):
-        raise Unavailable(f"Secret {names.app_secret(cluster.name)} has no password yet")
+        raise Unavailable(f"Secret {cluster.app_secret} has no password yet")
     guard = SecretGuard(env.kube, cluster.namespace)
     for view in views:
         role = view.role
@@ -147,7 +146,7 @@ async def _read_secrets(env: Env, cluster: Cluster, views: list[RoleView]) -> di
     """Return the Secrets that the roles write or read, by name. None stands for one that does not exist."""
     listed = await env.kube.list("Secret", cluster.namespace, {credentials.CLUSTER_LABEL: cluster.name})
     found: dict[str, Object | None] = {secret["metadata"]["name"]: secret for secret in listed}
-    needed = {names.app_secret(cluster.name), *(credentials.secret_name(view.role, cluster) for view in views)}
+    needed = {cluster.app_secret, *(credentials.secret_name(view.role, cluster) for view in views)}
     needed |= {p.secret_key_ref.name for view in views if (p := view.role.spec.password) and p.secret_key_ref}
 
     async def read(name: str) -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Collection
 from dataclasses import dataclass
 
 from matriarch.api.cluster.topology import MODES
@@ -14,6 +15,7 @@ from matriarch.decide.role.rotation import login_roles
 from matriarch.decide.verdict import Verdict
 from matriarch.kube.client import Object
 from matriarch.postgres.config.client_rules import named_users
+from matriarch.resources import names
 from matriarch.topology.fdw.installation import SHARD_ROLE
 
 
@@ -28,6 +30,12 @@ class Cluster:
     database: str
     has_members: bool
     hba_users: set[str]
+    password_sources: Collection[str] = ()
+    gives_owner_password: bool = False
+
+    @property
+    def app_secret(self) -> str:
+        return names.app_secret(self.name, self.password_sources)
 
 
 def read_cluster(resource: Object) -> Cluster:
@@ -42,6 +50,8 @@ def read_cluster(resource: Object) -> Cluster:
         database=bootstrap.get("database") or "app",
         has_members=(spec.get("replication") or {}).get("mode") in MODES,
         hba_users=named_users(spec.get("pgHba") or ()),
+        password_sources=names.password_sources(resource),
+        gives_owner_password="owner" in (spec.get("passwords") or {}),
     )
 
 
@@ -80,6 +90,8 @@ def spec_problem(role: DatabaseRole, cluster: Cluster) -> str | None:
         return None
     if cluster.has_members:
         return "The owner of a multi-primary or sharded cluster cannot be managed. Give clients a role of their own."
+    if cluster.gives_owner_password and (rotates or (spec.password and spec.password.secret_key_ref)):
+        return f"spec.passwords.owner of {cluster.name} sets this password: remove it, or password and {ROTATE}."
     if spec.login is False or spec.deletion_policy == "Delete" or spec.database not in (None, cluster.database):
         return f"{spec.name} is the owner of cluster {cluster.name}: remove login, database and deletionPolicy."
     return None

@@ -62,8 +62,8 @@ def describe_spec(view: TopologyView, engine: EngineName) -> Topology:
 def members_of(view: TopologyView, journal: StoredJournal) -> Members:
     b = view.blueprint
     topology = describe(view, journal)
-    superuser = password_in(view, names.superuser_secret(b.name))
-    owner = password_in(view, names.app_secret(b.name))
+    superuser = password_in(view, b.superuser_secret)
+    owner = password_in(view, b.app_secret)
     authority = pki.text(view.existing.get(Ref("Secret", names.authority(b.name))), "tls.crt")
 
     @functools.cache

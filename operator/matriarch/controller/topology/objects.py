@@ -44,18 +44,24 @@ def _other_mode(mode: str) -> str:
     return f"spec.replication.mode: the kept data of this name is of mode {mode}; set that mode, or choose another name"
 
 
-async def write_credentials(view: TopologyView, env: Env) -> None:
-    """Write the parent's CA, and both credentials Secrets. As in any cluster, the CA Secret has copies of both."""
+async def write_credentials(view: TopologyView, given: Mapping[str, str], env: Env) -> None:
+    """Write the parent's CA, and both credentials Secrets. As in any cluster, the CA Secret has copies of both.
+
+    `given` has the passwords of `spec.passwords`, by credentials Secret.
+    """
     b = view.blueprint
     authority = view.existing.get(Ref("Secret", names.authority(b.name)))
     pair = pki.pair_in(authority)
     pair = pair if pair.key else pki.create_ca(b.name, b.namespace, view.now)
     logins = {
-        "app": (names.app_secret(b.name), b.defaults.owner, b.defaults.database),
-        "superuser": (names.superuser_secret(b.name), "postgres", "postgres"),
+        "app": (b.app_secret, b.defaults.owner, b.defaults.database),
+        "superuser": (b.superuser_secret, "postgres", "postgres"),
     }
     passwords = {
-        key: password_in(view, secret) or pki.text(authority, f"{key}.password") or pki.new_password()
+        key: given.get(secret)
+        or password_in(view, secret)
+        or pki.text(authority, f"{key}.password")
+        or pki.new_password()
         for key, (secret, _, _) in logins.items()
     }
     copies = {f"{key}.password": password for key, password in passwords.items()}
@@ -141,7 +147,7 @@ async def _share_passwords(view: TopologyView, member: str, env: Env) -> None:
     b = view.blueprint
     for secret_of in (names.app_secret, names.superuser_secret):
         name = secret_of(member)
-        password = password_in(view, secret_of(b.name))
+        password = password_in(view, secret_of(b.name, b.cluster.password_sources))
         data = {"password": base64.b64encode(password.encode()).decode()}
         found = await env.kube.get("Secret", b.namespace, name)
         if found is None:

@@ -12,6 +12,8 @@ import asyncpg
 from matriarch.common.errors import Corrupt, Refused, Unavailable
 from matriarch.controller import sql
 from matriarch.controller.backup import health
+from matriarch.controller.cluster.credentials.password_sources import read_given_passwords
+from matriarch.controller.cluster.spec import module_advice
 from matriarch.controller.cluster.status import refuse
 from matriarch.controller.conversion.parent import member_being_converted, withhold_clients
 from matriarch.controller.env import Env
@@ -27,12 +29,14 @@ from matriarch.controller.topology.restored_members import members_being_restore
 from matriarch.controller.topology.status import report
 from matriarch.controller.topology.view import TopologyView, check_spec, read_view
 from matriarch.controller.writes import write_refused
+from matriarch.decide.cluster.facts import Ref
+from matriarch.decide.cluster.given_passwords import waiting_verdict
 from matriarch.decide.topology.members import COORDINATOR, member_parameters, next_states, role_of, serves_clients
 from matriarch.decide.verdict import Readiness, Verdict
 from matriarch.jobs.topology_spec import EngineName
 from matriarch.kube.client import Object
 from matriarch.kube.errors import Forbidden, Invalid, WebhookUnavailable
-from matriarch.resources import topology
+from matriarch.resources import names, topology
 from matriarch.topology.engine import Outcome, Problem, load_engine
 from matriarch.topology.fdw.isolation import coordinator_parameters
 
@@ -48,8 +52,12 @@ async def reconcile_topology(resource: Object, env: Env) -> float:
     view = await read_view(resource, env)
     try:
         check_spec(view)
+        given = await read_given_passwords(view.blueprint, env.kube, superuser_access=True)
+        if given.missing and Ref("Secret", names.authority(view.blueprint.name)) not in view.existing:
+            await refuse(resource, waiting_verdict(given.missing), env)
+            return WHILE_WORKING
         journal = await objects.open_journal(view, env)
-        await objects.write_credentials(view, env)
+        await objects.write_credentials(view, given.values, env)
         await objects.write_services(view, env)
         await release_abandoned(env, view.blueprint.namespace, journal)
         health.wake(env, resource)
@@ -70,6 +78,8 @@ async def reconcile_topology(resource: Object, env: Env) -> float:
         await refuse(resource, write_refused(error), env)
         return WHILE_REFUSED
     await reconcile_comparison(view, journal, env)
+    advice = (Problem("ReviewSpec", text) for text in (*given.advice, *module_advice(view.blueprint)))
+    outcome = replace(outcome, warnings=(*outcome.warnings, *advice))
     verdict = await report(view, journal, outcome, env)
     return min(outcome.requeue, WHILE_WORKING) if verdict.standing is Readiness.WORKING else outcome.requeue
 

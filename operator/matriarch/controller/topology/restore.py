@@ -164,7 +164,7 @@ def _spec_from_backups(children: list[Object]) -> Object:
 
 
 def _new_cluster(restore: Restore, sources: Sources, stored: Object) -> Object:
-    spec = {k: v for k, v in stored.items() if k not in ("hibernate", "services")}
+    spec = {k: v for k, v in stored.items() if k not in ("hibernate", "services", "passwords")}
     target = restore.spec.target
     if target.overrides is not None:
         apply_overrides(spec, target.overrides)

@@ -47,7 +47,7 @@ async def report(view: TopologyView, journal: StoredJournal, outcome: Outcome, e
             "write": names.write_host(b.name, b.namespace),
             "read": names.read_host(b.name, b.namespace),
             "any": f"{b.name}-r.{b.namespace}.svc",
-            "secret": names.app_secret(b.name),
+            "secret": b.app_secret,
         },
         "topology": _topology(view, journal, outcome, facts.members),
         "reportedAt": rfc3339(view.now),

@@ -10,6 +10,7 @@ from matriarch.api.cluster.defaults import fill
 from matriarch.api.cluster.topology import MODES, MultiPrimary, Sharded
 from matriarch.api.model import refusals
 from matriarch.common.errors import Refused
+from matriarch.controller.cluster.credentials.password_sources import ownership_conflicts
 from matriarch.controller.cluster.spec import findings, parse
 from matriarch.controller.env import Env
 from matriarch.decide.cluster.facts import Ref
@@ -120,6 +121,7 @@ def check_spec(view: TopologyView) -> None:
     """Raises Refused for a spec that must not reach the members."""
     b = view.blueprint
     problems = [*refusals(b.cluster), *(f.message for f in findings(b.defaults, own_image=bool(b.cluster.spec.image)))]
+    problems += ownership_conflicts(b, view.existing)
     tables = [(table.schema, table.name) for table in view.tables]
     problems += sorted({f"table {s}.{n} is listed twice; remove one" for s, n in tables if tables.count((s, n)) > 1})
     problems += [

@@ -306,6 +306,7 @@ class ClusterSnapshot:
     certificates: CertificatePlan = field(default_factory=CertificatePlan)
     config_generation: int = 0  # the configuration generation that the agents should have seen
     passwords: tuple[str, ...] = ()  # credentials Secrets without a password
+    awaited_passwords: tuple[str, ...] = ()  # a sentence for each entry of `spec.passwords` that yields no password
     kept_passwords: tuple[str, ...] = ()  # those among `passwords` whose password the controller has saved
     passwords_changed: bool = False  # a saved password differs from the one in its Secret
     memory: SavedState = field(default_factory=SavedState)

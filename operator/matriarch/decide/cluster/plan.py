@@ -59,6 +59,7 @@ from matriarch.decide.cluster.actions import (
 from matriarch.decide.cluster.assessment import STARTING_FOR, assess, describe
 from matriarch.decide.cluster.disruption import one_disruption
 from matriarch.decide.cluster.facts import ClusterSnapshot, DesiredCluster, Instance, SavedState
+from matriarch.decide.cluster.given_passwords import waiting_verdict
 from matriarch.decide.ha.lease import LeaseState
 from matriarch.decide.ha.lease_recovery import RecoveredLease, is_behind, recover_lease
 from matriarch.decide.replica_cluster import status as replica_cluster_status
@@ -121,6 +122,8 @@ def _steps(facts: ClusterSnapshot, now: datetime) -> Plan:
         return Plan(tuple(news), blocked, memory, facts.desired.health_interval)
     if facts.erasing:
         return _after_erasure(facts, memory)
+    if facts.awaited_passwords and facts.lease is None:
+        return Plan(tuple(news), waiting_verdict(facts.awaited_passwords), memory, _later(facts, memory, now, SOON * 2))
     actions: list[Action] = [*news, *_children(facts)]
     if facts.lease is None:
         actions.append(CreateLease(bootstrap(facts.desired), facts.desired.replica, facts.desired.restore))

@@ -45,6 +45,11 @@ def _list_of(what: str, allowed: Iterable[str]) -> Check:
     return check
 
 
+def _at_start(parameter: Parameter, value: str) -> str | None:
+    problem = _list_of("library", LIBRARIES)(parameter, value)
+    return problem and f"{problem}. For another, add its extension to a Database, or set a spec.image that has it"
+
+
 def _in_a_session(_: Parameter, value: str) -> str | None:
     """Reject libraries that cannot be loaded in a session, because they would make every login fail."""
     stray = [word for word in libraries(value) if word not in SESSION_LIBRARIES]
@@ -207,7 +212,7 @@ _CHECKS: Mapping[str, Check] = {
     "restrict_nonsystem_relation_kind": _any_of("view", "foreign-table"),
     "search_path": _identifiers,
     "session_preload_libraries": _in_a_session,
-    "shared_preload_libraries": _list_of("library", LIBRARIES),
+    "shared_preload_libraries": _at_start,
     "subtransaction_buffers": _banks,
     "temp_tablespaces": _identifiers,
     "timezone": _zone,

@@ -1,11 +1,11 @@
 """The libraries that PostgreSQL may preload. Pure.
 
-A missing library keeps PostgreSQL from starting, so only libraries in the image are accepted.
+A missing library keeps PostgreSQL from starting, so others than the default image's need `spec.image`.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from pathlib import PurePath
 from typing import Literal
 
@@ -72,6 +72,21 @@ EXTENSION_LIBRARIES = {
 Apache AGE is loaded per database instead: its library makes DROP TABLE fail in every database that lacks the extension.
 """
 
+PRELOAD_VARIABLE = "MATRIARCH_PRELOAD_LIBRARIES"
+"""The environment variable with further libraries for temporary servers, such as a drill's."""
+
+_MODULES = {
+    **{name: name for name in (*LIBRARIES, "timescaledb", "pg_partman_bgw") if name != "pg_stat_statements"},
+    **{name: name for name in ("credcheck", "pg_failover_slots", "pg_stat_kcache", "pg_wait_sampling")},
+    "cron": "pg_cron",
+    "squeeze": "pg_squeeze",
+    "vchordrq": "vchord",
+}
+"""By the prefix of its parameters, each known library that does nothing unless it is preloaded.
+
+Other prefixes belong to applications, or to libraries that are always loaded or load on first use.
+"""
+
 
 def split_by_presence(wanted: Iterable[str], there: Iterable[str]) -> tuple[tuple[str, ...], tuple[str, ...]]:
     """Split the libraries that Matriarch wants to preload into those that the image has and those that it lacks.
@@ -87,3 +102,46 @@ def libraries(value: str) -> tuple[str, ...]:
     """Return the names in a `shared_preload_libraries` value, in order and without duplicates."""
     words = (word.strip().strip('"').strip() for word in value.split(","))
     return tuple(dict.fromkeys(word for word in words if word))
+
+
+def library_name(entry: str) -> str:
+    """Return the name of a library without its directory and suffix: `vchord` for `$libdir/vchord.so`."""
+    return entry.rpartition("/")[2].removesuffix(".so")
+
+
+def custom_libraries(parameters: Mapping[str, str]) -> tuple[str, ...]:
+    """Return what a temporary server preloads for a custom image, whose extensions may not work otherwise.
+
+    Known libraries are left out: the server chooses those by the extensions in its data.
+    """
+    known = {*LIBRARIES, *AT_START, *EXTENSION_LIBRARIES.values(), "age", "citus"}
+    custom = [entry for entry in _listed(parameters, "shared_preload_libraries") if library_name(entry) not in known]
+    # Instances load pg_stat_statements first, and libraries such as pg_stat_kcache depend on that.
+    return ("pg_stat_statements", *custom) if custom else ()
+
+
+def unloaded_module_advice(parameters: Mapping[str, str], for_extensions: Iterable[str] = ()) -> list[str]:
+    """Return a sentence for each library that has parameters but is not loaded. PostgreSQL ignores those silently."""
+    listed = (*_listed(parameters, "shared_preload_libraries"), *_listed(parameters, "session_preload_libraries"))
+    loaded = {*for_extensions, *map(library_name, listed)}
+    ignored: dict[str, list[str]] = {}
+    for name in sorted(parameters):
+        library = _MODULES.get(name.lower().partition(".")[0])
+        if library is not None and library not in loaded:
+            ignored.setdefault(library, []).append(name)
+    return [
+        f"{library} is not loaded, so PostgreSQL ignores {', '.join(names)}: {_how_to_load(library)}."
+        for library, names in ignored.items()
+    ]
+
+
+def _how_to_load(library: str) -> str:
+    if library in LIBRARIES:
+        return f"add {library} to the parameter shared_preload_libraries"
+    if library in EXTENSION_LIBRARIES.values():
+        return "add its extension to a Database"
+    return f"add {library} to the parameter shared_preload_libraries, with a spec.image that has it"
+
+
+def _listed(parameters: Mapping[str, str], setting: str) -> tuple[str, ...]:
+    return libraries(",".join(value for name, value in parameters.items() if name.lower() == setting))

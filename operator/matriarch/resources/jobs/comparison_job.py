@@ -15,8 +15,8 @@ def comparison_job(template: JobTemplate) -> Object:
     manifest = job(template)
     pod = manifest["spec"]["template"]["spec"]
     for name, secret, folder in (
-        ("app", names.app_secret(template.cluster), CREDENTIALS_FOLDER),
-        ("superuser", names.superuser_secret(template.cluster), SUPERUSER_FOLDER),
+        ("app", names.app_secret(template.cluster, template.password_sources), CREDENTIALS_FOLDER),
+        ("superuser", names.superuser_secret(template.cluster, template.password_sources), SUPERUSER_FOLDER),
     ):
         mount_volume(pod, secret_volume(name, secret, ("password", "ca.crt")), folder)["readOnly"] = True
     return manifest

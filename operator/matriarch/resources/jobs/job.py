@@ -17,6 +17,7 @@ from typing import Any
 from matriarch.api.cluster.spec import DatabaseCluster
 from matriarch.common.units import quantity
 from matriarch.decide.objects import owner_references
+from matriarch.postgres.config.preload import PRELOAD_VARIABLE, custom_libraries
 from matriarch.resources import litestream, names, sqlite
 from matriarch.resources.blueprint import Object
 from matriarch.resources.containers import (
@@ -27,6 +28,7 @@ from matriarch.resources.containers import (
     with_quota_limits,
 )
 from matriarch.resources.metadata import with_metadata
+from matriarch.resources.placement import with_pod_affinity
 from matriarch.resources.store_secrets import SecretFiles, projected_volume
 
 CONTAINER = "backup"
@@ -118,6 +120,10 @@ class JobTemplate:
     """Keep the Job until its owner is deleted, instead of removing it after a TTL."""
     database_cluster: DatabaseCluster | None = None
     """The source of custom metadata, variables and resources. None if the cluster does not exist."""
+
+    @property
+    def password_sources(self) -> set[str]:
+        return self.database_cluster.password_sources if self.database_cluster is not None else set()
 
 
 def job(template: JobTemplate) -> Object:
@@ -254,7 +260,11 @@ def _pod(template: JobTemplate) -> Object:
         # The first Job may bind the volume to its node, where physical backups then need an instance.
         near_instance = {"weight": 10, "podAffinityTerm": _on_the_node_of(names.selector(template.cluster))}
         beside["preferredDuringSchedulingIgnoredDuringExecution"] = [preferred, near_instance]
-    if affinity := {**template.node_affinity, **({"podAffinity": beside} if beside else {})}:
+    affinity = {**template.node_affinity, **({"podAffinity": beside} if beside else {})}
+    if template.fills is not None and template.database_cluster is not None:
+        # A new volume may be bound to this Job's node, where its instance must then be able to run.
+        affinity = with_pod_affinity(affinity, template.database_cluster.spec.scheduling)
+    if affinity:
         pod["affinity"] = affinity
     if template.node_selector:
         pod["nodeSelector"] = dict(template.node_selector)
@@ -288,7 +298,10 @@ def _container(template: JobTemplate) -> Object:
         source = {"secretKeyRef": {"name": template.password, "key": "password"}}
         env.append({"name": "PGPASSWORD", "valueFrom": source})
     if template.database_cluster is not None:
-        env += environment(template.database_cluster.spec.env)
+        spec = template.database_cluster.spec
+        if spec.image is not None and (custom := custom_libraries(spec.parameters or {})):
+            env.append({"name": PRELOAD_VARIABLE, "value": ",".join(custom)})
+        env += environment(spec.env)
     resources = {"requests": dict(template.requests), "limits": {"memory": template.memory}}
     mounts: list[Object] = [{"name": "tmp", "mountPath": "/tmp"}]  # noqa: S108 - as above
     if template.tls is not None:

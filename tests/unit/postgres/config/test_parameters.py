@@ -142,7 +142,8 @@ BAD = [
         "InvalidParameter",
         (
             "parameter shared_preload_libraries: timescaledb is not a library in the image: use any of auth_delay,"
-            " auto_explain, passwordcheck, pg_prewarm, pg_qualstats, pg_stat_statements, pgaudit"
+            " auto_explain, passwordcheck, pg_prewarm, pg_qualstats, pg_stat_statements, pgaudit. For another, add its"
+            " extension to a Database, or set a spec.image that has it"
         ),
     ),
     (

@@ -36,6 +36,7 @@ from matriarch.backup.postgresql.subprocesses import data_major
 from matriarch.common.cancellation import in_thread
 from matriarch.common.errors import Corrupt, Refused
 from matriarch.common.reasons import Reason
+from matriarch.postgres.config.preload import PRELOAD_VARIABLE, libraries
 from matriarch.postgres.controldata import ControlData, parse_controldata
 from matriarch.postgres.restore_marker import origin_limits, unlogged_in_the_way
 from matriarch.postgres.session_settings import supported
@@ -168,7 +169,7 @@ class TemporaryServer:
         for name, text in files.items():
             (self.folder / name).write_text(text)
         control = await self.read_control()
-        return {
+        chosen = {
             **{name: str(self.folder / name) for name in files},
             **supported(settings(str(self.sockets), control.critical["max_prepared_transactions"]), self.major),
             **origin_limits(data_major(self.data)),
@@ -176,6 +177,8 @@ class TemporaryServer:
             **worker_settings(extensions, self.major),
             **self.overrides,
         }
+        preload = libraries(f"{chosen['shared_preload_libraries']},{os.environ.get(PRELOAD_VARIABLE, '')}")
+        return chosen | {"shared_preload_libraries": ",".join(preload)}
 
     async def launch(self, extensions: Mapping[str, Collection[str]]) -> None:
         """Start the server without waiting for it. One that is already running is stopped in immediate mode."""

@@ -43,7 +43,7 @@ async def apply_certificate_plan(plan: CertificatePlan, view: ClusterView, env: 
         if plan.authority is CaRotationStep.MAKE and "previous.crt" in data:
             message = (
                 f"Secret {names.authority(b.name)} was deleted, and a new CA was created. Certificates are reissued in "
-                f"a day. Before then, give clients the new ca.crt from Secret {names.app_secret(b.name)}."
+                f"a day. Before then, give clients the new ca.crt from Secret {b.app_secret}."
             )
             await env.recorder.record(view.resource, "AuthorityReplaced", message, kind="Warning")
     leaves = [_leaf(s, view, env, renew=True) for s in plan.issue]

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import base64
 from collections.abc import Collection
+from contextlib import suppress
 
 from matriarch.common import pki
 from matriarch.controller.cluster.objects.desired import (
@@ -19,6 +20,7 @@ from matriarch.controller.cluster.objects.desired import (
 from matriarch.controller.cluster.view import ClusterView
 from matriarch.controller.env import Env
 from matriarch.decide.cluster.facts import Ref
+from matriarch.kube.errors import ApiError
 from matriarch.resources import names
 
 ENTRIES = ("app.password", "superuser.password", SAVED_USERNAME)
@@ -50,6 +52,15 @@ def pending_changes(view: ClusterView, taken: Collection[Ref]) -> dict[str, str 
     return found
 
 
+async def refresh_mounts(view: ClusterView, env: Env) -> None:
+    """Annotate the Pods, so that the kubelet mounts a changed password now instead of within two minutes."""
+    merge = {"metadata": {"annotations": {"matriarch.dev/password-copied": view.now.isoformat()}}}
+    for instance in view.facts.instances:
+        if instance.pod is not None and instance.pod.running:
+            with suppress(ApiError):  # the password then only takes longer
+                await env.kube.patch("Pod", view.blueprint.namespace, instance.name, merge)
+
+
 async def save_passwords(view: ClusterView, env: Env) -> None:
     """Write the pending password changes to the CA Secret."""
     if view.authority is None:
@@ -60,5 +71,4 @@ async def save_passwords(view: ClusterView, env: Env) -> None:
 
 
 def _entries(view: ClusterView) -> dict[str, str]:
-    cluster = view.blueprint.name
-    return {names.app_secret(cluster): ENTRIES[0], names.superuser_secret(cluster): ENTRIES[1]}
+    return {view.blueprint.app_secret: ENTRIES[0], view.blueprint.superuser_secret: ENTRIES[1]}

@@ -57,7 +57,7 @@ def desired_objects(view: ClusterView, instances: tuple[Instance, ...], *, valid
         objects.append(budget)
     objects += [_pooler_deployment(view, o) if o["kind"] == "Deployment" else o for o in pooler(b)]
     objects += pooler_readiness_access(b, view.pooler_pods)
-    passwords = {s: password_of(view.existing.get(Ref("Secret", s))) for s in credential_secrets(b)}
+    passwords = {s: desired_password(view, s) for s in credential_secrets(b)}
     objects += [credentials(view, secret, password) for secret, password in passwords.items() if password]
     objects.append(_insights_secret(view))
     claims = [i.name for i in instances if i.claim is not None and i.name in b.instances]
@@ -85,9 +85,9 @@ def _pooler_deployment(view: ClusterView, deployment: Object) -> Object:
 
 
 def credential_secrets(b: Blueprint) -> list[str]:
-    found = [names.app_secret(b.name)]
+    found = [b.app_secret]
     if b.defaults.superuser_access:
-        found.append(names.superuser_secret(b.name))
+        found.append(b.superuser_secret)
     return found
 
 
@@ -96,9 +96,16 @@ def password_of(secret: Object | None) -> str:
     return pki.text(secret, "password").strip()
 
 
+def desired_password(view: ClusterView, secret: str) -> str:
+    """Return the password for a credentials Secret: that of `spec.passwords`, or else the one that it has."""
+    return view.given_passwords.get(secret) or password_of(view.existing.get(Ref("Secret", secret)))
+
+
 def application_login(view: ClusterView) -> str:
     """Return the application's user name: the owner, or the login role to which a DatabaseRole has rotated it."""
-    found = view.existing.get(Ref("Secret", names.app_secret(view.blueprint.name)))
+    if view.blueprint.app_secret in view.given_passwords:
+        return view.blueprint.defaults.owner
+    found = view.existing.get(Ref("Secret", view.blueprint.app_secret))
     username = pki.text(found, "username") if password_of(found) else pki.text(view.authority, SAVED_USERNAME)
     return login_of(view.blueprint.defaults.owner, username)
 
@@ -106,7 +113,7 @@ def application_login(view: ClusterView) -> str:
 def credentials(view: ClusterView, secret: str, password: str) -> Object:
     """Return the credentials Secret, with the password in all its formats."""
     b = view.blueprint
-    superuser = secret == names.superuser_secret(b.name)
+    superuser = secret == b.superuser_secret
     made = secrets.credentials(
         b,
         secret,
@@ -189,9 +196,10 @@ def _is_raising(pending: Mapping[str, tuple[str, str]], generation: int, publish
 def surplus_objects(view: ClusterView) -> list[Ref]:
     b = view.blueprint
     found = []
+    superuser_secrets = names.both_names(names.superuser_secret(b.name))
     optional = {
         Ref("PodDisruptionBudget", b.name): False,
-        Ref("Secret", names.superuser_secret(b.name)): b.defaults.superuser_access,
+        **{Ref("Secret", name): b.defaults.superuser_access for name in superuser_secrets},
         Ref("Secret", names.pooler_tls(b.name)): b.defaults.pooler is not None,
         **{ref: False for ref, obj in view.existing.items() if _is_poolers(ref, obj)},
     }
