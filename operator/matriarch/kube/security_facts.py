@@ -9,6 +9,7 @@ from datetime import UTC, datetime
 
 from matriarch.common.errors import MatriarchError
 from matriarch.decide.security.facts import SecurityFacts
+from matriarch.decide.security.replicators import key_secret_names
 from matriarch.kube.client import Kube, Object
 
 ReadMetrics = Callable[[Object], Awaitable[str]]
@@ -37,9 +38,16 @@ async def gather_security_facts(
     classes = [] if claims is None else await _read_storage_classes(kube, claims, notes)
     backups = [b for b in await try_list("existing backups", "Backup") or () if b["spec"].get("cluster") == name]
     databases = [d for d in await try_list("declared policies", "Database") or () if d["spec"]["cluster"] == name]
+    keys = await _read_key_metadata(kube, namespace, key_secret_names(cluster, backups), notes)
     if cluster["spec"].get("engine") == "sqlite":
         return SecurityFacts(
-            cluster, datetime.now(UTC), storage_classes=classes, backups=backups, databases=databases, notes=notes
+            cluster,
+            datetime.now(UTC),
+            storage_classes=classes,
+            backups=backups,
+            databases=databases,
+            key_secrets=keys,
+            notes=notes,
         )
     instances = await try_list("the instances", "Pod", {**own, "app.kubernetes.io/component": "database"}) or []
     poolers = await try_list("the poolers", "Pod", {"matriarch.dev/pooler-of": name}) or []
@@ -53,11 +61,21 @@ async def gather_security_facts(
         storage_classes=classes,
         backups=backups,
         databases=databases,
+        key_secrets=keys,
         password_secrets=[each["metadata"] for each in secrets if "password" in (each.get("data") or {})],
         failed_logins={pod["metadata"]["name"]: count for pod, count in zip(instances, counts, strict=True)},
         operator_image=operator_image,
         notes=notes,
     )
+
+
+async def _read_key_metadata(kube: Kube, namespace: str, names: set[str], notes: list[str]) -> list[Object]:
+    try:
+        secrets = [await kube.get("Secret", namespace, name) for name in sorted(names)]
+    except MatriarchError as error:
+        notes.append(f"Not checked: replication of the CA and the backup keys ({error}).")
+        return []
+    return [secret["metadata"] for secret in secrets if secret is not None]
 
 
 async def _read_storage_classes(kube: Kube, claims: list[Object], notes: list[str]) -> list[Object]:

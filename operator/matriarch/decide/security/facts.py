@@ -23,6 +23,8 @@ class SecurityFacts:
     databases: Sequence[Object] = ()
     password_secrets: Sequence[Object] = ()
     """Only the `metadata` of each Secret with a password."""
+    key_secrets: Sequence[Object] = ()
+    """Only the `metadata` of the CA's Secret and of each backup key's."""
     failed_logins: Mapping[str, int] = field(default_factory=dict)
     """By instance, since its Pod started."""
     operator_image: str | None = None

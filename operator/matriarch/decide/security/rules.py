@@ -10,6 +10,7 @@ from matriarch.decide.database.libraries import PRELOADED_FOR, decode_uses, runs
 from matriarch.decide.objects import annotations_of, status_of
 from matriarch.decide.security.facts import Object, SecurityFacts
 from matriarch.decide.security.network import network_findings
+from matriarch.decide.security.replicators import replicated_keys
 from matriarch.reports.audit import Audit
 from matriarch.reports.insights import Finding
 
@@ -36,6 +37,7 @@ _ENCRYPTION_PARAMETERS = {
 def audit_objects(facts: SecurityFacts) -> Audit:
     notes = list(facts.notes)
     findings = [*_unencrypted_storage(facts, notes), *_unencrypted_backups(facts), *_unprotected_tables(facts)]
+    findings += replicated_keys(facts)
     if facts.cluster["spec"].get("engine") == "sqlite":
         notes.append("Not checked: the file mode. Every Pod that mounts the volume can read and change the database.")
         return Audit.of(findings, notes)
