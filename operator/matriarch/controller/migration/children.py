@@ -63,8 +63,9 @@ def step_job(
     if is_sqlite:
         sqlite.attach_volume(manifest["spec"]["template"], cluster.name)
         return migration_job(manifest, replace(extras, database_volume="sqlite"))
-    superuser = names.superuser_secret(cluster.name) if topology is not None else None
-    return migration_job(manifest, replace(extras, credentials=names.app_secret(cluster.name), superuser=superuser))
+    superuser = names.superuser_secret(cluster.name, template.password_sources) if topology is not None else None
+    credentials = names.app_secret(cluster.name, template.password_sources)
+    return migration_job(manifest, replace(extras, credentials=credentials, superuser=superuser))
 
 
 def _rehearsal_job(

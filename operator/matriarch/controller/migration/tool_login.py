@@ -70,7 +70,8 @@ async def grant_tool_login(
 async def _create(
     env: Env, migration: Migration, name: str, cluster: BackupContext, target: TargetDatabase
 ) -> ToolLogin:
-    application = await env.kube.get("Secret", cluster.namespace, names.app_secret(cluster.name))
+    app_secret = names.app_secret(cluster.name, names.password_sources(cluster.cluster_object))
+    application = await env.kube.get("Secret", cluster.namespace, app_secret)
     if application is None or cluster.cluster_object is None:
         raise Unavailable(f"cluster {cluster.name} has not started yet")
     login = Login(user=TOOL_LOGIN, password=pki.new_password(), database=target.name)
