@@ -9,6 +9,7 @@ from typing import Literal, Protocol
 
 from matriarch.postgres.providers import LeftOut
 
+TargetKind = Literal["DatabaseCluster", "Database"]
 SideName = Literal["source", "target"]
 
 OBSTACLES = "ImportObstacles"
@@ -49,6 +50,7 @@ class Options:
     owner: str | None = None  # The application's role on the target. Defaults to the owner of the target database.
     max_retained_bytes: int | None = None  # A slot that retains more WAL is dropped.
     target_free_bytes: int | None = None  # SQL cannot report this.
+    target_kind: TargetKind | None = None  # The resource that declares the target. Advice then names its fields.
     timeout: float = 60.0  # Seconds to wait for a lock, an open transaction, or replication that makes no progress.
 
 

@@ -27,7 +27,10 @@ from matriarch.sql import roles as server_roles
 from matriarch.sql.grants import ON_DATABASES, ON_RELATIONS, read_grants
 from matriarch.sql.roles import Membership, Role, StoredSetting, read_stored_settings
 
-_OPERATOR_ROLE = re.compile(r"matriarch_|import_by_matriarch$")
+# The roles that Matriarch and CloudNativePG create for themselves.
+_OPERATOR_ROLE = re.compile(
+    r"matriarch_|(import_by_matriarch|streaming_replica|cnpg_metrics_exporter|cnpg_pooler_pgbouncer)$"
+)
 _DATA_GROUPS = {"pg_read_all_data", "pg_write_all_data"}
 _SAFE_GROUPS = {*_DATA_GROUPS, "pg_monitor", "pg_read_all_stats", "pg_read_all_settings"}
 # pg_shdepend omits the bootstrap superuser (OID 10), so owners and its grants come from the catalogs.

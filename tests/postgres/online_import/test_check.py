@@ -1,6 +1,7 @@
 """What the check reports, and which roles and privileges arrive."""
 
 import json
+import re
 from dataclasses import replace
 
 import asyncpg
@@ -160,3 +161,22 @@ async def test_a_superuser_copies_forced_row_security_and_event_triggers(pair):
     await pair.importer().rollback()
     assert await pair.source.column("SELECT id FROM rls ORDER BY 1") == list(range(12))
     assert await pair.source.column("TABLE ddl_log") == [1]
+
+
+async def test_defaults_of_cloudnative_pg_need_no_consent_and_its_roles_stay_behind(pair):
+    source = pair.source.server
+    name = pair.source.name
+    source.sql(
+        f"DROP DATABASE {name}",
+        f"CREATE DATABASE {name} OWNER admin TEMPLATE template0 LOCALE 'C'",
+        "CREATE ROLE streaming_replica LOGIN REPLICATION",
+        "CREATE ROLE cnpg_metrics_exporter LOGIN IN ROLE pg_monitor",
+        "CREATE ROLE cnpg_pooler_pgbouncer LOGIN",
+        "CREATE ROLE cnpg_shop LOGIN",
+    )
+    try:
+        findings = (await pair.importer().check()).findings
+    finally:
+        source.sql("DROP ROLE streaming_replica, cnpg_metrics_exporter, cnpg_pooler_pgbouncer, cnpg_shop")
+    assert {finding.severity for finding in findings} == {"warning"}
+    assert set(re.findall(r"cnpg_\w+|streaming_replica", str(findings))) == {"cnpg_shop"}

@@ -7,7 +7,7 @@ from copy import deepcopy
 from dataclasses import replace
 
 from matriarch.backup.postgresql.installed_tools import tool_error, tool_version
-from matriarch.backup.postgresql.logical.properties import create_sql, read_properties
+from matriarch.backup.postgresql.logical.properties import read_properties
 from matriarch.common.errors import Refused
 from matriarch.common.progress import size
 from matriarch.common.reasons import Reason
@@ -15,6 +15,7 @@ from matriarch.online_import import description, guard
 from matriarch.online_import.catalog import IMPORTED_RELATION, KEY_WATCH, names, read_tables, relations, user_object
 from matriarch.online_import.checks.contents import check_contents
 from matriarch.online_import.checks.exclusions import check_exclusions
+from matriarch.online_import.checks.locale import locale_findings
 from matriarch.online_import.checks.search_path import failing_on_source, search_path_findings
 from matriarch.online_import.checks.servers import read_replication_facts, replication_obstacles
 from matriarch.online_import.checks.trial import not_checked, try_schema
@@ -58,7 +59,7 @@ async def check(run: ImportRun, earlier: State | None) -> CheckReport:
         basics += [] if earlier else await _check_empty(target, size_bytes, options)
         basics += await _check_roles(source, target, options)
         basics += await check_contents(source, tables, offline=options.offline)
-        findings += basics + await _check_locale(source, target)
+        findings += basics + await _check_locale(source, target, options)
         findings += await check_server_settings(source, target)
         findings += await check_sender_settings(source, target, options)
         findings += await check_replication(source, target, options, earlier)
@@ -162,21 +163,9 @@ async def _check_roles(source: Side, target: Side, options: Options) -> list[Fin
     )
 
 
-async def _check_locale(source: Side, target: Side) -> list[Finding]:
+async def _check_locale(source: Side, target: Side, options: Options) -> list[Finding]:
     ours, theirs = [await read_properties(s.session, s.database, version=s.major * 10000) for s in (source, target)]
-    fix = f"To keep it, create the target with: {create_sql(replace(ours, owner=target.owner), target.database)}"
-    old, new = (
-        "/".join(dict.fromkeys(filter(None, (p.locale, p.icu_rules, p.collate, p.ctype)))).replace("utf8", "UTF-8")
-        for p in (ours, theirs)
-    )
-    found = []
-    if ours.encoding != theirs.encoding:
-        message = f"The encoding would change from {ours.encoding} to {theirs.encoding}."
-        found.append(Finding("obstacle", "Encoding", message, fix))
-    elif old != new:
-        message = f"The default collation changes from {old} to {new}, so text may sort differently."
-        found.append(Finding("consent", "DefaultCollation", message, fix))
-    return found
+    return locale_findings(ours, theirs, target.database, options.target_kind)
 
 
 async def check_replication(source: Side, target: Side, options: Options, state: State | None) -> list[Finding]:
