@@ -1,6 +1,6 @@
 # Security for CodePal in the cluster `orders`: two roles, a tenant policy and an audit trail.
 # Apply it before or after CodePal's migrations. Each table is protected as soon as it exists.
-#   kubectl wait --for=condition=TablesProtected database/codepal
+#   kubectl wait --for=condition=TablesProtected mdb/codepal
 #
 # The application names its user in every transaction. Without that, it sees only public projects:
 #   SELECT set_config('app.user_id', 'the user''s id', true);

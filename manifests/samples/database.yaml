@@ -1,5 +1,5 @@
 # A second database in the cluster `orders`, with a schema, extensions and SQL that runs once.
-#   kubectl wait --for=condition=Ready database/catalog
+#   kubectl wait --for=condition=Ready mdb/catalog
 apiVersion: matriarch.dev/v1alpha1
 kind: Database
 metadata:

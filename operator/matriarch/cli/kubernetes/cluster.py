@@ -347,7 +347,8 @@ def cancel_hint(obj: Object) -> str:
     """Return the message for Ctrl-C, which explains how to cancel the Backup or Restore."""
     kind = obj["kind"]
     name = obj["metadata"]["name"]
-    cancel = f"{kubectl()} delete {kind.lower()} {name}"
+    short_name = "bak" if kind == "Backup" else "rst"  # other operators have kinds of the same names
+    cancel = f"{kubectl()} delete {short_name} {name}"
     return f"if {kind} {name} was created, it continues in Kubernetes; `{cancel}` cancels it"
 
 

@@ -190,7 +190,7 @@ async def _await_check(view: ClusterView, restore: Restore, status: BootstrapSta
     namespace = view.blueprint.namespace
     name = restore.metadata.name
     if (error := restore.status.error) is not None:
-        message = f"Restore {name} failed: {error.message} To try again, run `kubectl delete restore {name}`."
+        message = f"Restore {name} failed: {error.message} To try again, run `kubectl delete rst {name}`."
         return Verdict.stalled("RestoreFailed", message)
     if restore.status.step == RestoreStep.CREATE:
         known = restore.status.checked.preloaded_for if restore.status.checked else None
