@@ -4,9 +4,11 @@ from matriarch.api.online_import import ImportSource, ImportSpec
 from tests.specs.api_manifests import Bad
 
 (_ONE_SOURCE,) = (rule.message for rule in ImportSource.rules)
-_FIXED, _ITSELF, _CAP = (rule.message for rule in ImportSpec.rules)
+_FIXED, _ITSELF, _CAP, _FIXED_DATABASE, _NEEDS_URL = (rule.message for rule in ImportSpec.rules)
 _KIND = "Import"
 _FROM_TARGET = {"source": {"secretName": None, "cluster": "orders"}}
+_WIKI = {"database": "wiki"}
+_FROM_CLUSTER = {"source": {"secretName": None, "cluster": "old"}}
 
 IMPORTS = (
     Bad("an import into another cluster", _KIND, {"cluster": "other"}, "spec", _FIXED, old={}, twin=False),
@@ -14,4 +16,6 @@ IMPORTS = (
     Bad("an import from two sources", _KIND, {"source": {"cluster": "old"}}, "spec.source", _ONE_SOURCE),
     Bad("an import from its target", _KIND, _FROM_TARGET, "spec.source.cluster", _ITSELF),
     Bad("an import's WAL cap without a unit", _KIND, {"maxRetainedWal": "500"}, "spec.maxRetainedWal", _CAP),
+    Bad("an import into another database", _KIND, _WIKI, "spec", _FIXED_DATABASE, old={}, twin=False),
+    Bad("an import of a cluster's further database", _KIND, _WIKI | _FROM_CLUSTER, "spec.database", _NEEDS_URL),
 )

@@ -28,6 +28,8 @@ from matriarch.common.units import quantity
 DEFAULT_WAL_CAP = "10Gi"
 _LEAST_WAL_CAP = "64Mi"
 
+# The name becomes a key in pgbouncer.ini.
+DatabaseName = Annotated[str, Field(max_length=63, pattern=r"^[_a-zA-Z0-9][-._a-zA-Z0-9]*$")]
 Lines = Annotated[list[str], Field(json_schema_extra=LIST_ATOMIC)]
 ExcludedNames = Annotated[
     list[Annotated[str, Field(min_length=1, max_length=255)]], Field(max_length=1000, json_schema_extra=LIST_SET)
@@ -86,7 +88,9 @@ class ImportSpec(Model):
     """The two databases, and how far the import should go."""
 
     cluster: ClusterName
-    """The target DatabaseCluster, in the same namespace. Its application database must be empty."""
+    """The target DatabaseCluster, in the same namespace."""
+    database: DatabaseName | None = None
+    """The empty database to fill. Defaults to the application database. Any other needs a Database resource."""
     source: ImportSource
     stage: Literal["Checked", "Following", "CutOver", "RolledBack", "Finished"] | None = None
     """`Checked` only lists obstacles. `Following` (default) copies the data and applies later changes. Then set
@@ -121,6 +125,17 @@ class ImportSpec(Model):
             "copy: include a unit, as in 10Gi",
             field=".maxRetainedWal",
             broken=lambda s: s.max_retained_wal and quantity(s.max_retained_wal) < quantity(_LEAST_WAL_CAP),
+        ),
+        Rule(
+            cel="has(self.database) == has(oldSelf.database) && "
+            "(!has(self.database) || self.database == oldSelf.database)",
+            message="database cannot change: delete this Import and create another",
+        ),
+        Rule(
+            cel="!has(self.database) || !has(self.source.cluster)",
+            message="source.cluster imports the application database: with database, set source.secretName instead",
+            field=".database",
+            broken=lambda s: s.database is not None and s.source.cluster is not None,
         ),
     )
 

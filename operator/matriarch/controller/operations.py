@@ -47,6 +47,13 @@ async def import_hold(env: Env, namespace: str, cluster: str, kind: OperationKin
     return hold(await list_if_installed(env.kube, "Import", namespace), cluster, kind)
 
 
+async def database_hold(env: Env, namespace: str, cluster: str, database: str) -> Verdict | None:
+    """Return why the Database resource of a further database must wait for an Import into it, if it must."""
+    imports = await list_if_installed(env.kube, "Import", namespace)
+    filling = [each for each in imports if each["spec"].get("database") == database]
+    return hold(filling, cluster, OperationKind.DECLARATIONS)
+
+
 async def list_for_cluster(env: Env, kind: str, namespace: str, cluster: str) -> list[Object]:
     """Return the resources of one kind that work on the cluster."""
     found = await list_if_installed(env.kube, kind, namespace)

@@ -27,7 +27,7 @@ class Endpoint:
 class Config:
     source: Endpoint
     target: Endpoint
-    owner: str
+    owner: str  # of the application database; empty for a further database, which keeps its own
     max_retained_bytes: int
     target_free_bytes: int | None = None
     offline: bool = False

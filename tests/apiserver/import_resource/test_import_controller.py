@@ -11,11 +11,11 @@ from matriarch.controller.cluster import dependants
 from matriarch.controller.major_upgrade.gather import _awaited_import
 from matriarch.controller.metrics.registry import METRICS
 from matriarch.controller.online_import.reconcile import CLEANUP_TIMEOUT
-from matriarch.controller.operations import import_hold
+from matriarch.controller.operations import database_hold, import_hold
 from matriarch.controller.queue import Key
 from matriarch.controller.reconcile import RECONCILERS
 from matriarch.controller.role.reconcile import ROLES_OF_CLUSTER
-from matriarch.decide.operations.holder import MIGRATION
+from matriarch.decide.operations.holder import DECLARATIONS, MIGRATION
 from matriarch.jobs.import_spec import Report
 from matriarch.kube import kinds
 from tests.apiserver.backup_world import condition, events
@@ -178,3 +178,25 @@ async def test_deletion_waits_for_the_worker_but_not_for_ever(imports, world):
 async def test_nothing_is_held_without_the_crd(world, monkeypatch):
     monkeypatch.setitem(kinds.KINDS, "Import", kinds.Kind("Import", kinds.GROUP, kinds.VERSION, "uninstalled"))
     assert await import_hold(world.env, world.namespace, "orders", MIGRATION) is None
+
+
+async def test_import_of_a_further_database_waits_for_it_and_then_holds_it(imports, world):
+    await imports.cluster("orders", pooler={})
+    await world.make("Secret", "old-wiki", stringData={"uri": URL})
+    await imports.create(database="wiki", source={"secretName": "old-wiki"})
+    assert await imports.reconcile() == "DatabaseMissing"
+    await world.make("Database", "wiki", {"cluster": "orders"})
+    assert await imports.reconcile() == "DatabaseMissing"
+    assert not await import_hold(world.env, world.namespace, "orders", DECLARATIONS)
+
+    conditions = [each | {"status": "True"} for each in (await imports.get())["status"]["conditions"]]
+    ready = {"status": {"conditions": [each for each in conditions if each["type"] == "Ready"]}}
+    await world.kube.patch("Database", world.namespace, "wiki", ready, subresource="status")
+    assert await imports.reconcile() == "WorkerUnavailable"
+    config, _ = await imports.exchange.read_task()
+    route = await imports.route("orders")
+    assert config.target.url.endswith("/wiki")
+    assert not config.owner
+    assert (route["database"], route["owner"]) == ("wiki", "shop")
+    assert await reason_of(imports, "Database", "wiki") == "ImportInProgress"
+    assert not await database_hold(world.env, world.namespace, "orders", "blog")

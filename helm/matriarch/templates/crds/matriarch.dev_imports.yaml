@@ -92,12 +92,23 @@ spec:
                   message: 'maxRetainedWal must be 64Mi or more, because the slot retains WAL during the whole copy: include
                     a unit, as in 10Gi'
                   rule: '!has(self.maxRetainedWal) || quantity(self.maxRetainedWal).compareTo(quantity(''64Mi'')) >= 0'
+                - message: 'database cannot change: delete this Import and create another'
+                  rule: has(self.database) == has(oldSelf.database) && (!has(self.database) || self.database == oldSelf.database)
+                - fieldPath: .database
+                  message: 'source.cluster imports the application database: with database, set source.secretName instead'
+                  rule: '!has(self.database) || !has(self.source.cluster)'
               properties:
                 cluster:
-                  description: The target DatabaseCluster, in the same namespace. Its application database must be empty.
+                  description: The target DatabaseCluster, in the same namespace.
                   maxLength: 40
                   minLength: 1
                   pattern: ^[a-z]([-a-z0-9]*[a-z0-9])?$
+                  type: string
+                database:
+                  description: The empty database to fill. Defaults to the application database. Any other needs a Database
+                    resource.
+                  maxLength: 63
+                  pattern: ^[_a-zA-Z0-9][-._a-zA-Z0-9]*$
                   type: string
                 source:
                   description: The database to import. Set `secretName` or `cluster`.

@@ -15,7 +15,7 @@ from matriarch.controller.database.pooler import awaited_poolers, record_row_sec
 from matriarch.controller.database.spec import desired_database, list_databases, managers
 from matriarch.controller.database.status import report
 from matriarch.controller.env import Env
-from matriarch.controller.operations import import_hold
+from matriarch.controller.operations import database_hold, import_hold
 from matriarch.controller.queue import Key
 from matriarch.controller.reconcile import reconciles
 from matriarch.controller.writes import set_finalizer
@@ -80,9 +80,11 @@ async def _apply(env: Env, found: Object, stored_cluster: Object) -> Outcome:
         or await not_writable(cluster, env)
     ):
         return _blocked(obstacle)
-    if desired.is_application_database and (
-        held := await import_hold(env, cluster.metadata.namespace, cluster.name, DECLARATIONS)
-    ):
+    if desired.is_application_database:
+        held = await import_hold(env, cluster.metadata.namespace, cluster.name, DECLARATIONS)
+    else:
+        held = await database_hold(env, cluster.metadata.namespace, cluster.name, desired.name)
+    if held:
         return _blocked(held)
     if database.spec.deletion_policy == "Delete" and not desired.is_application_database:
         await set_finalizer(env, found, FINALIZER, present=True)

@@ -8,6 +8,7 @@ from matriarch.api.online_import import Import
 from matriarch.common.errors import Refused, Unavailable
 from matriarch.controller.database.availability import not_writable, unsupported
 from matriarch.controller.database.pooler import record_row_security, resets_sessions
+from matriarch.controller.database.spec import list_databases, managers
 from matriarch.controller.env import Env
 from matriarch.decide.online_import.holds import rival
 from matriarch.decide.security.pooler import ROW_SECURITY
@@ -20,6 +21,12 @@ def cluster_names(resource: Import) -> dict[str, str]:
     """Return the names by side. An outside source has no entry."""
     source = resource.spec.source.cluster
     return {"target": resource.spec.cluster} | ({"source": source} if source else {})
+
+
+def further_database(resource: Import, target: DatabaseCluster) -> str | None:
+    """Return the database to fill, or None if that is the application database."""
+    name = resource.spec.database
+    return None if name == fill(target.name, target.spec).database else name
 
 
 async def read_clusters(env: Env, resource: Import) -> dict[str, DatabaseCluster]:
@@ -55,6 +62,16 @@ async def admit(env: Env, found: Object, clusters: dict[str, DatabaseCluster]) -
     for cluster in clusters.values():
         if verdict := await not_writable(cluster, env):
             raise Unavailable(verdict.message, reason=verdict.reason)
+    if database := further_database(Import.model_validate(found), clusters["target"]):
+        await _require_database(env, clusters["target"], database)
+
+
+async def _require_database(env: Env, cluster: DatabaseCluster, name: str) -> None:
+    declared = managers(await list_databases(env, cluster)).get(name)
+    conditions = declared.status.conditions if declared else []
+    if not any(each.type == "Ready" and each.status == "True" for each in conditions):
+        message = f"Waiting for a ready Database resource that creates {name} in {cluster.name}. See `kubectl get mdb`."
+        raise Unavailable(message, reason="DatabaseMissing")
 
 
 async def inherit_session_reset(env: Env, clusters: dict[str, DatabaseCluster]) -> None:

@@ -12,6 +12,7 @@ from matriarch.common import pki
 from matriarch.common.errors import Refused, Unavailable
 from matriarch.common.units import quantity
 from matriarch.controller.env import Env
+from matriarch.controller.online_import.clusters import further_database
 from matriarch.controller.protected_secrets import SecretGuard
 from matriarch.controller.role.credentials import CLUSTER_LABEL as ROLE_OF
 from matriarch.controller.search.worker import client_certificate
@@ -20,6 +21,7 @@ from matriarch.jobs.import_spec import Config, Endpoint
 from matriarch.kube.client import Object
 from matriarch.postgres.import_route import Route
 from matriarch.resources import names
+from matriarch.sql.remote_url import parse_remote
 
 
 class ImportCredentials:
@@ -29,6 +31,7 @@ class ImportCredentials:
         self._env = env
         self._resource = resource
         self._clusters = clusters
+        self._further_database = further_database(resource, clusters["target"])
         self._namespace = resource.metadata.namespace
         self._guard = SecretGuard(env.kube, self._namespace)
         self._secrets: dict[str, Object | None] = {}
@@ -43,7 +46,7 @@ class ImportCredentials:
         return Config(
             source=await (self._superuser(source, stored.source if stored else None) if source else self._outside()),
             target=await self._superuser(target, stored.target if stored else None),
-            owner=fill(target.name, target.spec).owner,
+            owner="" if self._further_database else fill(target.name, target.spec).owner,
             max_retained_bytes=int(quantity(spec.max_retained_wal or DEFAULT_WAL_CAP)),
             target_free_bytes=int(quantity(target.status.volume_size or target.spec.storage.size)),
             offline=bool(spec.offline),
@@ -68,6 +71,10 @@ class ImportCredentials:
         owner = pki.text(await self._generated(names.app_secret(own.name)), "username")
         if other is None:
             outside = await self._outside()
+            if self._further_database:
+                # The application's owner must not get the source's login to a database that may belong to another role.
+                login = parse_remote(outside.url, has_ca=bool(outside.ca)).user
+                return Route(self._further_database, outside.url, outside.ca, login, passwords)
             return Route(database, outside.url, outside.ca, owner, passwords)
         # A role keeps its password from the source, unless the target has a Secret for it.
         passwords |= await self._role_passwords(own) if side == "source" else {}
@@ -115,7 +122,7 @@ class ImportCredentials:
         key = pki.text(authority, "heartbeat.key")
         purpose = f"Import {self._resource.metadata.name}"
         return Endpoint(
-            url=cluster_url(cluster, SUPERUSER, password),
+            url=cluster_url(cluster, SUPERUSER, password, self._further_database),
             ca=await self._ca(cluster),
             certificate=client_certificate(stored.certificate if stored else "", signer, SUPERUSER, self._env.now()),
             replication_password=hmac.new(key.encode(), purpose.encode(), "sha256").hexdigest(),
@@ -136,7 +143,7 @@ class ImportCredentials:
         return self._secrets[name]
 
 
-def cluster_url(cluster: DatabaseCluster, user: str, password: str) -> str:
+def cluster_url(cluster: DatabaseCluster, user: str, password: str, database: str | None = None) -> str:
     host = names.write_host(cluster.name, cluster.metadata.namespace)
-    database = fill(cluster.name, cluster.spec).database
-    return f"postgresql://{quote(user, safe='')}:{quote(password, safe='')}@{host}/{database}"
+    path = quote(database or fill(cluster.name, cluster.spec).database, safe="")
+    return f"postgresql://{quote(user, safe='')}:{quote(password, safe='')}@{host}/{path}"

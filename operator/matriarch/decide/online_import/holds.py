@@ -52,6 +52,8 @@ def _operation_on(resource: Object, cluster: str) -> Operation | None:
     writable = status.get("writable") if has_started else "source"
     if is_finished(resource):
         return None if writable in (None, side) else Operation(IMPORT_CLOSED, name)
+    if "database" in resource["spec"] and not has_started and not resource["metadata"].get("finalizers"):
+        return None  # It waits for its Database, and that may wait for the DatabaseRole of its owner.
     if side != writable:
         return Operation(IMPORT_CLOSED, name)
     only_checks = not has_started and resource["spec"].get("stage") == "Checked"
@@ -67,9 +69,15 @@ def rival(resource: Object, imports: Iterable[Object]) -> str | None:
     return None
 
 
-def _rank(resource: Object) -> tuple[bool, str, str]:
+def _rank(resource: Object) -> tuple[bool, bool, str, str]:
+    """A running Import goes first, and then that of the application database, because it holds the others' roles."""
     metadata = resource["metadata"]
-    return not metadata.get("finalizers"), metadata["creationTimestamp"], metadata["name"]
+    return (
+        not metadata.get("finalizers"),
+        "database" in resource["spec"],
+        metadata["creationTimestamp"],
+        metadata["name"],
+    )
 
 
 def cluster_condition(imports: Iterable[Object], cluster: str) -> list[Condition]:

@@ -32,6 +32,7 @@ WHERE datname NOT IN ($1, 'template0', 'template1') AND (datname <> 'postgres' O
       AND NOT EXISTS (SELECT FROM pg_depend WHERE classid = c.tableoid AND objid = c.oid AND deptype = 'e')))
 ORDER BY 1
 """
+_SIZE_OF_OTHERS = "SELECT sum(pg_database_size(oid))::bigint FROM pg_database WHERE datname <> $1"
 
 
 class SideAccess:
@@ -112,6 +113,10 @@ class SideAccess:
             return []
         async with self._session() as session:
             return [row[0] for row in await session.fetch(_OTHER_DATABASES, self.remote.database)]
+
+    async def size_of_other_databases(self) -> int:
+        async with self._session() as session:
+            return int(await session.fetchval(_SIZE_OF_OTHERS, self.remote.database))
 
     def _session(self) -> AbstractAsyncContextManager[asyncpg.Connection]:
         return self.server.session("postgres", name="matriarch import")

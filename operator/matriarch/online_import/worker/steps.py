@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -67,6 +68,7 @@ class ImportSteps:
             owner=config.owner,
             max_retained_bytes=config.max_retained_bytes,
             target_free_bytes=config.target_free_bytes,
+            target_kind="DatabaseCluster" if config.owner else "Database",
         )
 
     async def observe(self, *, owns_slot: bool = True) -> ImportStatus:
@@ -116,6 +118,9 @@ class ImportSteps:
                 await self._end(await self._importer().cancel())
 
     async def _check(self) -> None:
+        if (volume_bytes := self.config.target_free_bytes) is not None:
+            free_bytes = max(0, volume_bytes - await self._target.size_of_other_databases())
+            self._options = replace(self._options, target_free_bytes=free_bytes)
         report = await self._importer().check()
         await self._record(reports.check_fields(report))
         await self._require_all_databases()
@@ -178,7 +183,7 @@ class ImportSteps:
         if left := [name for name in await self._source.other_databases() if name not in self.config.leave_behind]:
             raise Refused(
                 f"Only the source's application database is imported, and it also has {', '.join(left)}. List them in "
-                "spec.leaveBehind, and move them with `matriarch import start --url URL --to URL`.",
+                "spec.leaveBehind, and move each afterwards with an Import that has spec.database.",
                 reason="OtherDatabases",
             )
 
