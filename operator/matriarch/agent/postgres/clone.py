@@ -25,6 +25,7 @@ from matriarch.agent.postgres.datadir import DataDirectory
 from matriarch.agent.postgres.facts import CloneProgress, RewindResult
 from matriarch.agent.postgres.handle import DISK, ServerHandle
 from matriarch.agent.postgres.lifecycle import Lifecycle
+from matriarch.agent.postgres.stalls import unless_stalled
 from matriarch.agent.postgres.wal_spool import WAL_REMOVED, WalSpool, reserved_space
 from matriarch.agent.postgres.waldump import WalDump
 from matriarch.common.errors import Corrupt, Refused, Unavailable
@@ -133,6 +134,7 @@ Progress = Callable[[CloneProgress], None]
 
 _REMOVAL = 120.0  # seconds to remove a directory with many files
 _READY_WITHIN = 30.0  # seconds to wait for connections before checking whether replay is still running
+_LAST_RESTARTPOINT = 3600.0  # seconds to write shared_buffers; an idle checkpointer also wakes up now and then
 _REST = 2.0  # seconds between the two polls that must agree for replay to count as idle
 _ANSWER = 2.0  # seconds for the source to answer a query before a rewind
 _CHECKPOINT = 5.0  # seconds that a member waits for a checkpoint on its source
@@ -339,17 +341,16 @@ class Cloning:
         """Use pg_rewind to undo the changes made here after the source's timeline forked.
 
         A dry run comes first. If the real run fails after it has started to change files, the directory can never be
-        started and must be re-cloned. `timeout` is the limit in seconds for the preceding recovery, and then for each
-        period without progress. Raise Refused while a server is running.
+        started and must be re-cloned. `timeout` is the limit in seconds for each period without progress, also in
+        the preceding recovery. Raise Refused while a server is running.
         """
         await self._datadir.assert_stopped("rewind")
         await self._datadir.kill_orphaned_tools()
         marker = self._datadir.sibling("rewinding")
         if await files.in_thread(DISK, marker.exists):
             return RewindResult(done=False, unusable=True, reason="an earlier rewind did not finish")
-        async with files.ends_within(timeout, "the old primary was not rewound"):
-            if not await self._ensure_clean_shutdown(timeout):
-                return RewindResult(done=False, reason="the data directory could not be shut down cleanly")
+        if problem := await self._ensure_clean_shutdown(timeout):
+            return RewindResult(done=False, reason=problem)
         await files.in_thread(DISK, tls_files.copy_tls, self._handle.paths)
         conninfo = await self._conninfo(source, role=REWIND_ROLE, database="postgres", purpose="rewind")
         argv = [
@@ -425,8 +426,8 @@ class Cloning:
             raise Unavailable(str(e)) from e
         return present
 
-    async def _ensure_clean_shutdown(self, timeout: float) -> bool:
-        """Bring the directory to the clean shutdown state that pg_rewind requires, and return whether that worked.
+    async def _ensure_clean_shutdown(self, stall: float) -> str:
+        """Bring the directory to the clean shutdown state that pg_rewind requires. Return why that failed, or "".
 
         If necessary, start a standby without an upstream to replay the local WAL, then stop it.
         """
@@ -435,27 +436,29 @@ class Cloning:
             msg = f"there is no database in {self._handle.paths.pgdata} to rewind"
             raise Refused(msg, reason="NoDataDirectory")
         if control.clean:
-            return True
+            return ""
         try:
-            await self._lifecycle.start_standby(None, timeout=min(timeout, _READY_WITHIN))
-        except Unavailable:
-            await self._wait_until_replay_is_idle(timeout)
-        if not await self._lifecycle.stop("fast", timeout):
-            await self._lifecycle.stop("immediate", timeout)
-            return False
+            async with unless_stalled(self._handle, processes.is_startup, stall, "the recovery before the rewind"):
+                try:
+                    await self._lifecycle.start_standby(None, timeout=_READY_WITHIN)
+                except Unavailable:
+                    await self._wait_until_replay_is_idle()
+            async with unless_stalled(self._handle, processes.is_checkpointer, stall, "the shutdown before the rewind"):
+                await self._lifecycle.stop("fast", _LAST_RESTARTPOINT)
+        except Unavailable as error:
+            return str(error)
+        finally:
+            await self._lifecycle.stop("immediate")  # if it is still running
         control = await self._datadir.control_data()
-        return control is not None and control.clean
+        return "" if control is not None and control.clean else "the data directory could not be shut down cleanly"
 
-    async def _wait_until_replay_is_idle(self, timeout: float) -> None:
+    async def _wait_until_replay_is_idle(self) -> None:
         """Wait until all local WAL has been replayed. The standby may never accept connections (see `waldump`)."""
-        end = asyncio.get_running_loop().time() + timeout
         before = None
         while self._handle.postmaster() is not None:
             awaited = self._waldump.awaited_segment()
             if awaited is not None and awaited == before:
                 return
-            if asyncio.get_running_loop().time() > end:
-                break
             before = awaited
             await asyncio.sleep(_REST)
         msg = "PostgreSQL did not finish replaying the local WAL, which a rewind requires"

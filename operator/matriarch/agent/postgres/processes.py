@@ -164,6 +164,11 @@ def wanted_segment(text: str) -> str:
     return match[1] if match is not None else ""
 
 
+def is_checkpointer(text: str) -> bool:
+    """Match a title such as `postgres: orders-1: checkpointer performing shutdown checkpoint`."""
+    return text.startswith("postgres: ") and text.split(" ")[2:3] == ["checkpointer"]
+
+
 def is_summarizer(text: str) -> bool:
     """Match a title such as `postgres: orders-2: walsummarizer`."""
     return text.startswith("postgres: ") and text.split(" ")[2:3] == ["walsummarizer"]

@@ -53,6 +53,7 @@ class WalSpool:
         self._timeline = 0
         self._first_lsn = 0
         self._next_lsn = 0  # the start of the first segment that is not known to be complete in pg_wal
+        self._caught_up = False
         self._stopping = asyncio.Event()
         self._task: asyncio.Task[None] | None = None
         self.lost = asyncio.Event()  # set if the source has removed the WAL that comes next
@@ -129,7 +130,12 @@ class WalSpool:
         return "" if receiver.cancelled() else " ".join(receiver.result().err.split())
 
     def _is_finished(self) -> bool:
-        return self._stopping.is_set() or 0 < self._replay_lsn() >= self._next_lsn - SEGMENT_SIZE
+        if self._stopping.is_set():
+            return True
+        # Once is enough: the last segments are still moved afterwards, and must not start the receiver again.
+        replaying = self._replay_lsn()
+        self._caught_up |= replaying > 0 and replaying >= self._next_lsn - SEGMENT_SIZE
+        return self._caught_up
 
     def _reset_folder(self) -> None:
         """Leave only an empty partial segment, which makes pg_receivewal start there."""

@@ -9,13 +9,14 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
+from functools import partial
 from itertools import pairwise
 
 from matriarch.agent.clock import SECOND, boottime
 from matriarch.agent.election.leases import LeaseChanged
 from matriarch.agent.election.transitions import log_transition
 from matriarch.agent.instance import Instance
-from matriarch.agent.primary import last_segment, poolers, switchover_routing
+from matriarch.agent.primary import dirty_pages, last_segment, poolers, switchover_routing
 from matriarch.agent.primary.logical_slots import await_copies
 from matriarch.agent.replica_cluster import role_changes
 from matriarch.agent.volume.summarizer import disable_for_shutdown
@@ -32,6 +33,9 @@ from matriarch.postgres.standby_names import UNSATISFIABLE
 log = logging.getLogger(__name__)
 
 CHECKPOINT_WAIT = 60.0
+"""Seconds for the checkpoint before a restart. Before a switchover, only the time without progress counts."""
+FLUSH_WAIT = 1500.0
+"""Seconds for all checkpoints before a switchover: enough to write the largest default `shared_buffers` at 50 MB/s."""
 LAST_CHECKPOINT_WAIT = 25.0
 """The checkpoint timeout in a terminating Pod. With `STOP_WAIT` and the other steps it must fit the grace period."""
 STOP_WAIT = 15.0
@@ -325,17 +329,25 @@ async def switchover(
     assert lease is not None
     instance.primary.switchover = {"to": target.instance, "state": "running", "message": ""}
     stopping = contextlib.ExitStack()
+    deadline = asyncio.get_running_loop().time() + FLUSH_WAIT
+    flush = partial(dirty_pages.flush, instance.server, stop_wait=STOP_WAIT, stall=CHECKPOINT_WAIT, deadline=deadline)
     try:
         if not pod_ends:  # a terminating primary stops in any case
             await await_replay(instance, target)
         # Do most of the shutdown checkpoint's work while clients are still being served.
-        with contextlib.suppress(*((Unavailable,) if pod_ends else ())):
-            await instance.server.quorum.checkpoint(timeout=LAST_CHECKPOINT_WAIT if pod_ends else CHECKPOINT_WAIT)
+        checkpoints = 1
+        if pod_ends:
+            with contextlib.suppress(Unavailable):
+                await instance.server.quorum.checkpoint(timeout=LAST_CHECKPOINT_WAIT)
+        else:
+            checkpoints = await flush()
         if not writes_stopped:
             await instance.routing.wait_until_idle(timeout=ROUTES_WAIT)
         await disable_for_shutdown(
             instance, UNSATISFIABLE if lease.mode == "follow" else _names(instance, lease), stopping
         )
+        if checkpoints > 1:  # a server this busy has dirtied many pages during those waits
+            await flush()
         await last_segment.prepare(instance, lease, target)
         await await_copies(instance, target)
         if not pod_ends:

@@ -20,7 +20,7 @@ from matriarch.decide.verdict import Verdict
 GIVE_UP = timedelta(seconds=60)
 """The timeout in case the primary dies during a switchover, which otherwise takes under a second or aborts itself."""
 
-BUSY = timedelta(minutes=5)
+BUSY = timedelta(minutes=30)
 """The timeout while the primary reports that the switchover is running.
 
 The checkpoint, replay lag and poolers have their own limits in `agent/primary/demotion.py`.

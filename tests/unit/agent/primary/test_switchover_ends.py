@@ -15,6 +15,7 @@ from matriarch.agent.primary import demotion, last_segment, poolers, switchover_
 from matriarch.agent.replica_cluster import role_changes
 from matriarch.agent.state import ElectionState, PrimaryState
 from matriarch.common.errors import Refused, Unavailable
+from matriarch.decide.cluster.switchover import BUSY
 from matriarch.decide.ha.lease import CleanStop
 from matriarch.resources.pod import GRACE
 from tests.unit.support.agent_fakes import FakeInstance, FakeServer
@@ -65,7 +66,7 @@ async def test_slow_checkpoint_aborts_switchover_unless_pod_is_terminating(
 ) -> None:
     continued: list[bool] = []
 
-    async def checkpoint(*, timeout: float) -> None:
+    async def checkpoint(*, timeout: float, **_: object) -> None:
         assert (timeout + demotion.STOP_WAIT < GRACE - 40) is pod_ends
         raise Unavailable("no answer")
 
@@ -87,6 +88,26 @@ async def test_slow_checkpoint_aborts_switchover_unless_pod_is_terminating(
     with pytest.raises(Unavailable):
         await demotion.switchover(instance, B, pod_ends=pod_ends)
     assert bool(continued) is pod_ends
+
+
+async def test_switchover_aborts_before_a_shutdown_that_would_time_out(monkeypatch: pytest.MonkeyPatch) -> None:
+    async def checkpoint(**_: object) -> None:
+        await asyncio.sleep(0.01)
+
+    async def resume(_: object) -> None: ...
+
+    monkeypatch.setattr(poolers, "resume", resume)
+    monkeypatch.setattr(demotion, "STOP_WAIT", 0.001)
+    instance: Any = FakeInstance(
+        lease=QUORUM, server=FakeServer(checkpoint=checkpoint), server_role="primary", wake_loop=lambda: None
+    )
+    with pytest.raises(Unavailable, match="faster than the disk"):
+        await demotion.switchover(instance, B)
+    assert instance.primary.switchover["state"] == "aborted"
+
+
+def test_controller_waits_for_the_checkpoints_of_a_switchover() -> None:
+    assert BUSY.total_seconds() > demotion.FLUSH_WAIT + 120
 
 
 async def test_postgresql_is_not_stopped_if_api_server_becomes_unavailable(monkeypatch: pytest.MonkeyPatch) -> None:

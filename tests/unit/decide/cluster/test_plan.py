@@ -295,7 +295,7 @@ def test_spec_primary_does_not_switch_back_after_a_failover() -> None:
     assert not any(isinstance(a, BeginSwitchover) for a in w.log)
 
 
-@pytest.mark.parametrize(("reported", "timeout"), [(("orders-2", "running", ""), 300), (None, 60)])
+@pytest.mark.parametrize(("reported", "timeout"), [(("orders-2", "running", ""), 1800), (None, 60)])
 def test_switchover_timeout_is_longer_while_the_primary_reports_progress(
     reported: tuple[str, str, str] | None, timeout: int
 ) -> None:

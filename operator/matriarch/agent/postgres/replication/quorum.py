@@ -16,6 +16,7 @@ import asyncpg
 
 from matriarch.agent.postgres import files, processes
 from matriarch.agent.postgres.handle import ServerHandle
+from matriarch.agent.postgres.stalls import unless_stalled
 from matriarch.agent.postgres.status import StatusQueries
 from matriarch.common.errors import Refused, Unavailable
 from matriarch.decide.ha.fork import confirms_fork
@@ -217,9 +218,15 @@ class Quorum:
             }
         )
 
-    async def checkpoint(self, *, timeout: float = 300.0) -> None:
-        """Run a checkpoint, for example before a planned shutdown. It continues on the server after a timeout."""
-        async with self._handle.sessions.new("checkpoint", timeout) as session:
+    async def checkpoint(self, *, timeout: float = 300.0, stall: float = 300.0) -> None:
+        """Run a checkpoint, for example before a planned shutdown.
+
+        Raise Unavailable after `timeout` seconds, or `stall` seconds without progress. It continues on the server.
+        """
+        async with (
+            unless_stalled(self._handle, processes.is_checkpointer, stall, "the checkpoint"),
+            self._handle.sessions.new("checkpoint", timeout) as session,
+        ):
             await session.execute("CHECKPOINT")
 
     async def _await_names_in_new_session(self, value: str, timeout: float) -> None:
