@@ -68,7 +68,7 @@ class ImportCredentials:
         other = self._clusters.get("source" if side == "target" else "target")
         database = fill(own.name, own.spec).database
         passwords = await self._given_passwords()
-        owner = pki.text(await self._generated(names.app_secret(own.name)), "username")
+        owner = pki.text(await self._app_secret(own), "username")
         if other is None:
             outside = await self._outside()
             if self._further_database:
@@ -79,7 +79,7 @@ class ImportCredentials:
         # A role keeps its password from the source, unless the target has a Secret for it.
         passwords |= await self._role_passwords(own) if side == "source" else {}
         passwords |= await self._role_passwords(other)
-        login = pki.text(await self._generated(names.app_secret(other.name)), "username")
+        login = pki.text(await self._app_secret(other), "username")
         return Route(database, cluster_url(other, login, passwords[login]), await self._ca(other), owner, passwords)
 
     async def _outside(self) -> Endpoint:
@@ -110,14 +110,15 @@ class ImportCredentials:
 
     async def _role_passwords(self, cluster: DatabaseCluster) -> dict[str, str]:
         secrets = await self._env.kube.list("Secret", self._namespace, {ROLE_OF: cluster.name})
-        secrets.append(await self._generated(names.app_secret(cluster.name)))
+        secrets.append(await self._app_secret(cluster))
         return {pki.text(secret, "username"): pki.text(secret, "password").strip() for secret in secrets}
 
     async def _superuser(self, cluster: DatabaseCluster, stored: Endpoint | None) -> Endpoint:
         authority = await self._generated(names.authority(cluster.name))
         signer = pki.pair_in(authority)
         # Only a cluster with `superuserAccess` asks for a password.
-        password = pki.text(await self._secret(names.superuser_secret(cluster.name)), "password").strip() or "unused"
+        secret = await self._secret(names.superuser_secret(cluster.name, cluster.password_sources))
+        password = pki.text(secret, "password").strip() or "unused"
         # A subscription stores the replication password, so that must survive the loss of the worker's Secret.
         key = pki.text(authority, "heartbeat.key")
         purpose = f"Import {self._resource.metadata.name}"
@@ -131,6 +132,9 @@ class ImportCredentials:
 
     async def _ca(self, cluster: DatabaseCluster) -> str:
         return pki.text(await self._generated(names.backup_tls(cluster.name)), "ca.crt")  # includes that of `spec.tls`
+
+    async def _app_secret(self, cluster: DatabaseCluster) -> Object:
+        return await self._generated(names.app_secret(cluster.name, cluster.password_sources))
 
     async def _generated(self, name: str) -> Object:
         if (secret := await self._secret(name)) is None:
