@@ -90,7 +90,8 @@ def test_backup_and_restore_obey_the_rate_limit(
     size = limited.backup.size
     made = limited.backup.id
     assert size > 45 * MIB
-    assert size / rate - 1.5 < took < size / rate + unlimited + 3.0, f"{unlimited:.1f} s without a limit"
+    wal = 16 * MIB if form == "physical" else 0  # not limited
+    assert (size - wal) / rate - 1.5 < took < size / rate + unlimited + 3.0, f"{unlimited:.1f} s without a limit"
 
     if form == "physical":
         began = time.monotonic()
