@@ -2,13 +2,18 @@
 
     python3 bench/failover.py --fault postmaster-kill --runs 10
     python3 bench/failover.py --fault all --runs 10 --peer patroni --peer-settings both
+    python3 bench/failover.py --peer cloudnative-pg --peer-manifest cnpg-1.30.0.yaml --peer-image IMAGE --footprint 60
     python3 bench/failover.py --table
 
 Runs from a fresh clone. It sets up the project's environment, a local Kubernetes (the demo's, if running), the operator
 from this tree and a three-instance cluster. Four external clients each insert a row every 10 ms through the write
 Service. They use the Secret's `uri` unchanged, with timeouts of 1 s to connect and 2 s per statement. The outage is the
 longest gap between consecutive acknowledgements over all clients, from the fault until recovery. Every acknowledged ID
-is then looked up in the database.
+is then looked up in the database. A fifth client writes through a new connection every 200 ms, and its outage is
+reported separately; `--idle` and `--peer-clusters` omit it. A fault is undone after 120 s without a write.
+
+CloudNativePG is installed from its release manifest and an image in the local container engine, and removed afterwards.
+Its agent is PID 1, so `agent-kill` is skipped for it.
 
 Progress goes to stderr. The last line of stdout is a JSON object for the last fault, in which `peer` has the peer's
 results and `error` explains an aborted run.
@@ -26,30 +31,36 @@ if not __package__:  # run as a script, possibly by a Python without the depende
     enter("bench.failover")
 
 import argparse
+import contextlib
 import json
 import os
 import tempfile
 import time
+from dataclasses import asdict
 from typing import TYPE_CHECKING, Any
 
 from bench.availability import parallel_series
 from bench.availability.faults import FAULTS, REQUIRED
+from bench.availability.footprint import measure_footprint
 from bench.availability.placement import OPERATOR, place_operator, wanted
 from bench.availability.records import Record, by_fault, markdown, parse, readable, summary
 from bench.availability.runs import Bench
 from bench.availability.series import Series, taking_turns
+from bench.cloudnative_pg import installation
 from bench.common.commandline import Ended, place, positive
-from bench.common.contenders import Matriarch, Peer, kubernetes, revision
+from bench.common.contenders import CLOUDNATIVE_PG, PATRONI, Matriarch, Peer, kubernetes, revision
 from bench.patroni.cluster import load_image
+from dev.clusters import install
 from dev.host import PROJECT, DevError
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
+    from collections.abc import Iterator, Sequence
 
     from dev.clusters.cluster import Ground
 
 RECORDS = PROJECT / "build" / "failover.jsonl"
 PUBLISHED = PROJECT / "bench" / "results" / "failover.jsonl"
+OPERATOR_NAMESPACES = {"matriarch": install.NAMESPACE, CLOUDNATIVE_PG: installation.NAMESPACE}
 STARTED = time.monotonic()
 
 
@@ -74,7 +85,15 @@ def parser() -> argparse.ArgumentParser:
         metavar="SECONDS",
         help="pause the clients for this long before a fault",
     )
-    cli.add_argument("--peer", choices=["patroni"], help="measure it after ours, on the same nodes")
+    cli.add_argument(
+        "--footprint",
+        type=positive,
+        metavar="SECONDS",
+        help="first measure memory, idle CPU and image sizes for this long; saved beside --records",
+    )
+    cli.add_argument("--peer", choices=[PATRONI, CLOUDNATIVE_PG], help="measure it after ours, on the same nodes")
+    cli.add_argument("--peer-manifest", type=place, metavar="FILE", help="CloudNativePG's release manifest")
+    cli.add_argument("--peer-image", metavar="IMAGE", help="its operator's image, in the local container engine")
     cli.add_argument("--peer-settings", choices=["default", "fastest", "both"], default="default")
     cli.add_argument("--only-peer", action="store_true", help="skip Matriarch")
     cli.add_argument(
@@ -123,13 +142,34 @@ def resumed(series: Series, args: argparse.Namespace) -> dict[str, int]:
     """Add earlier runs to the series' results, and return the remaining number of runs for each fault."""
     before = earlier(args, series.product, series.settings, series.revision)
     series.found.extend(before)
-    return {fault: missing(fault, before, args) for fault in faults(args.fault)}
+    skipped = {"agent-kill"} if series.product == CLOUDNATIVE_PG else set()
+    return {fault: missing(fault, before, args) for fault in faults(args.fault) if fault not in skipped}
+
+
+def report_footprint(series: Series, args: argparse.Namespace) -> None:
+    """Measure, print and save the idle footprint. With `--resume`, a saved one is not measured again."""
+    contender = f"{series.product} {series.settings}".strip()
+    path = args.records.with_suffix(".footprint.jsonl")
+    saved = path.read_text().splitlines() if args.resume and path.exists() else []
+    if any(json.loads(line)["contender"] == contender for line in saved):
+        return
+    series.bench.say(f"{contender}: measuring the idle footprint for {args.footprint} s")
+    namespace = OPERATOR_NAMESPACES.get(series.product)
+    footprint = measure_footprint(contender, series.bench.cluster, namespace, args.footprint)
+    line = json.dumps(asdict(footprint))
+    path.parent.mkdir(parents=True, exist_ok=True)
+    with path.open("a") as file:
+        file.write(f"{line}\n")
+    print(line if args.json else f"{footprint}\n", flush=True)
 
 
 def measure(series: Series, args: argparse.Namespace) -> None:
     """Run every selected fault the requested number of times in every placement."""
     cluster = series.bench.cluster
     say = series.bench.say
+    series.bench.new_connections = not args.idle
+    if args.footprint:
+        report_footprint(series, args)
     nodes = [cluster.node_of(name) for name in cluster.instances()]
     places = wanted(args.operator, cluster.node_of(cluster.primary), nodes, each=args.each_node)
     plan = taking_turns(resumed(series, args))
@@ -159,13 +199,26 @@ def ours(ground: Ground, args: argparse.Namespace, logs: Path, found: list[Recor
     measure(Series(bench, contender.recover, "matriarch", settings, revision(), args.records, found), args)
 
 
-def peers(ground: Ground, args: argparse.Namespace, logs: Path, found: list[Record]) -> None:
+@contextlib.contextmanager
+def peer_installed(ground: Ground, args: argparse.Namespace) -> Iterator[str]:
+    """Provide what the peer's clusters need, and yield the image of their instances."""
+    if args.peer == PATRONI:
+        yield load_image(ground)
+        return
+    # It gets two replicas like Matriarch's operator. A single one on the primary's node could not replace that node.
+    with installation.installed(ground, args.peer_manifest, args.peer_image, replicas=2):
+        yield ground.load_postgres("17")
+
+
+def peers(ground: Ground, image: str, args: argparse.Namespace, logs: Path, found: list[Record]) -> None:
     """Measure the peer on temporary clusters, appending the records to `found`."""
     every = ("default", "fastest") if args.peer_settings == "both" else (args.peer_settings,)
-    image = load_image(ground)
     count = args.peer_clusters
     groups = [
-        [Peer(ground, f"{args.namespace}-{args.peer}-{settings}-{n}", settings, image) for n in range(count)]
+        [
+            Peer(ground, f"{args.namespace}-{args.peer}-{settings}-{n}", settings, image, product=args.peer)
+            for n in range(count)
+        ]
         for settings in every
     ]
     for batch in groups if count == 1 else [[peer for group in groups for peer in group]]:
@@ -237,8 +290,11 @@ def main(arguments: Sequence[str] | None = None) -> int:
     if args.only_peer and not args.peer:
         print("--only-peer needs --peer", file=sys.stderr)
         return 2
-    if args.peer_clusters > 1 and (args.each_node or args.operator != "any"):
-        print("--each-node and --operator place one cluster: leave --peer-clusters out", file=sys.stderr)
+    if any(bool(given) != (args.peer == CLOUDNATIVE_PG) for given in (args.peer_manifest, args.peer_image)):
+        print("--peer cloudnative-pg, --peer-manifest and --peer-image need each other", file=sys.stderr)
+        return 2
+    if args.peer_clusters > 1 and (args.footprint or args.each_node or args.operator != "any"):
+        print("--footprint, --each-node and --operator need one cluster: leave --peer-clusters out", file=sys.stderr)
         return 2
     if any(FAULTS[name].needs_pooler for name in faults(args.fault)):
         if args.peer or args.each_node or args.operator != "any":
@@ -250,12 +306,15 @@ def main(arguments: Sequence[str] | None = None) -> int:
     own: list[Record] = []
     others: list[Record] = []
     with Ended("failover") as ended:
+        if args.peer_manifest:
+            installation.read_manifest(args.peer_manifest)  # refuse a wrong file before the long runs
         ground = kubernetes(args.name)
         logs = Path(tempfile.mkdtemp(prefix="failover-"))
         if not args.only_peer:
             ours(ground, args, logs / "matriarch", own)
         if args.peer:
-            peers(ground, args, logs / args.peer, others)
+            with peer_installed(ground, args) as image:
+                peers(ground, image, args, logs / args.peer, others)
         if not own and not others:
             raise DevError("the time was over before the first run")
     if not args.json:

@@ -18,7 +18,7 @@ if TYPE_CHECKING:
 class Record:
     """One run. Times in seconds; `back` is false when writes had not come back at the run's end."""
 
-    product: str  # "matriarch", "patroni"
+    product: str  # "matriarch", "patroni", "cloudnative-pg"
     settings: str  # the relevant settings, or "" for the product's defaults
     fault: str
     outage_s: float
@@ -35,6 +35,7 @@ class Record:
     at: str = ""
     revision: str = ""
     load: float = 0.0  # the host's one-minute load average
+    new_connection_outage_s: float | None = None  # of a client that connects for every write, if there was one
 
     @property
     def contender(self) -> str:
@@ -72,6 +73,7 @@ def record(
         at=at,
         revision=revision,
         load=round(load, 1),
+        new_connection_outage_s=None if seen.new_connection_gap is None else round(seen.new_connection_gap, 4),
     )
 
 
@@ -99,6 +101,7 @@ def percentile(values: Sequence[float], share: float) -> float:
 def summary(fault: str, runs: Sequence[Record]) -> dict[str, Any]:
     """Summarize the runs of one fault on one contender. Raises ValueError if there are none."""
     outages = [run.outage_s for run in runs]
+    connecting = [run.new_connection_outage_s for run in runs if run.new_connection_outage_s is not None]
     return {
         "fault": fault,
         "runs": len(runs),
@@ -115,6 +118,7 @@ def summary(fault: str, runs: Sequence[Record]) -> dict[str, Any]:
         "not_healed": sum(not run.healed for run in runs),
         "not_read": sum(not run.read for run in runs),
         "each_s": [round(outage, 3) for outage in outages],
+        "new_connection_p50_s": round(statistics.median(connecting), 3) if connecting else None,
     }
 
 
@@ -126,7 +130,7 @@ def by_fault(records: Iterable[Record]) -> dict[str, list[Record]]:
     return groups
 
 
-HEADER = ("fault", "runs", "p50", "p95", "max", "acknowledged", "lost", "unknown")
+HEADER = ("fault", "runs", "p50", "p95", "max", "acknowledged", "lost", "unknown", "connect-p50")
 
 
 def readable(records: Iterable[Record]) -> str:
@@ -136,7 +140,8 @@ def readable(records: Iterable[Record]) -> str:
         stats = summary(fault, runs)
         times = (f"{stats[key]:.2f}" for key in ("p50_s", "p95_s", "max_s"))
         counts = (f"{stats['acknowledged']:,}", str(stats["lost"]), str(stats["unknown"]))
-        rows.append((fault, str(stats["runs"]), *times, *counts))
+        connecting = NOTHING if stats["new_connection_p50_s"] is None else f"{stats['new_connection_p50_s']:.2f}"
+        rows.append((fault, str(stats["runs"]), *times, *counts, connecting))
     widths = [max(len(row[i]) for row in rows) for i in range(len(HEADER))]
     return "\n".join(
         "  ".join(
@@ -178,5 +183,7 @@ def _cell(runs: Sequence[Record]) -> str:
         return NOTHING
     stats = summary(runs[0].fault, runs)
     text = f"**{stats['p50_s']:.2f}** / {stats['p95_s']:.2f} / {stats['max_s']:.2f} ({stats['runs']})"
+    if stats["new_connection_p50_s"] is not None:
+        text += f", new connections {stats['new_connection_p50_s']:.2f}"
     notes = {"never came back": stats["not_back"], "by hand": stats["not_healed"], "lost": stats["lost"]}
     return text + "".join(f", {count} {what}" for what, count in notes.items() if count)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import sys
 import time
 from dataclasses import dataclass, field
@@ -27,6 +28,8 @@ WHOLE = 300.0
 """Seconds allowed for automatic recovery."""
 SETTLE = 3.0
 """Seconds to wait before trusting the status, which may be stale right after a fault."""
+PROBE_INTERVAL = 0.2
+"""Seconds between two new connections. Each costs a TLS handshake and a password hash, so more would add load."""
 
 
 @dataclass(slots=True)
@@ -35,7 +38,8 @@ class Bench:
 
     `through` overrides how clients connect. They pause for `idle` seconds before each fault and resume right after it.
     `slower` divides their write rate. `whole_within` is the recovery timeout in seconds, counted from when writes
-    resume.
+    resume. `new_connections` adds a client that connects for every write, because a server that is shutting down can
+    serve its sessions and refuse new ones.
     """
 
     cluster: Contender
@@ -44,6 +48,7 @@ class Bench:
     quiet: bool = False
     through: Callable[[], Database] | None = None
     idle: float = 0.0
+    new_connections: bool = False
     slower: int = 1
     whole_within: float = WHOLE
     results: dict[str, list[Figures]] = field(default_factory=dict)
@@ -61,8 +66,13 @@ class Bench:
         victim = Victim(self.cluster, primary, self.nodes, self.through)
         where = "the clients' pooler" if fault.needs_pooler else f"{primary} on {victim.node}"
         log = self.logs / f"{fault.name}-{len(self.results.get(fault.name, []))}.log"
-        with Load((self.through or self.cluster.database)(), log, interval=INTERVAL * self.slower) as load:
+        database = (self.through or self.cluster.database)()
+        with Load(database, log, interval=INTERVAL * self.slower) as load, contextlib.ExitStack() as stack:
             load.flowing(more=400 // self.slower)
+            probe = None
+            if self.new_connections:
+                probe = Load(database, log.with_suffix(".new.log"), clients=1, interval=PROBE_INTERVAL, reconnect=True)
+                stack.enter_context(probe).flowing(more=2)
             if self.idle:
                 load.rest()
                 time.sleep(self.idle)
@@ -72,8 +82,15 @@ class Bench:
                     fault_at = time.monotonic_ns()  # noqa: PLW2901 - no client was waiting until now
                 self._flows(load, LIMIT)
             self.healed = self._flows(load, LIMIT) and self._whole(fault.settle)
+            if probe is not None:
+                # After a late shutdown, the cluster can report ready before the clients have reconnected.
+                self.healed = self.healed and self._flows(probe, LIMIT, writes=2) and self._flows(load, LIMIT)
+                probe.stop()
             load.stop()
             metrics = self._seen(load, fault_at)
+            if probe is not None:
+                probed = self._seen(probe, fault_at) if self.read else probe.times(fault_at)
+                metrics = metrics.with_new_connections(probed)
         self.results.setdefault(fault.name, []).append(metrics)
         self.say(f"{fault.name} at {where}: {_describe(metrics)}")
         return metrics
@@ -84,9 +101,9 @@ class Bench:
         if place:
             place_primary(self.cluster, place)
 
-    def _flows(self, load: Load, timeout: float) -> bool:
+    def _flows(self, load: Load, timeout: float, *, writes: int = 200) -> bool:
         try:
-            load.flowing(more=200 // self.slower, timeout=timeout)
+            load.flowing(more=writes // self.slower, timeout=timeout)
         except DevError as e:
             self.say(f"writes did not come back within {timeout:.0f} s: {e}")
             return False
@@ -119,6 +136,8 @@ def _describe(metrics: Figures) -> str:
     gap = f"{metrics.gap.seconds:.2f} s without a write" + (
         ", and they never came back" if metrics.gap.open_end else ""
     )
+    if metrics.new_connection_gap is not None:
+        gap += f", {metrics.new_connection_gap:.2f} s without a new connection"
     counts = f"{metrics.acknowledged:,} acknowledged, {metrics.unknown} unknown, {len(metrics.lost)} lost"
     return (
         f"{gap} (slowest client {metrics.slowest_client:.2f} s; before the fault {metrics.gap_before:.2f} s); {counts}"

@@ -5,6 +5,8 @@ every 10 ms, with a connect timeout of 1 s and a statement timeout of 2 s of its
 once, then with a small back-off. It runs as a process of its own, so that nothing else of a benchmark or a demo delays
 it, and it knows nothing of Kubernetes: `--resolve name=address` stands for the cluster's DNS.
 
+With `--reconnect`, every write uses a new connection.
+
 SIGUSR1 pauses the clients with their connections open, and SIGUSR2 resumes them.
 
 The uri comes from DATABASE_URL, so that no password is in an argument. One line is logged for each attempt:
@@ -40,6 +42,7 @@ STATEMENT_TIMEOUT = 2.0
 INTERVAL = 0.010
 BACK_OFF = (0.0, 0.01, 0.02, 0.05)  # seconds before each further try to connect; the last one repeats
 CROWDED = 0.5  # back-off after "too many connections", because each attempt costs both sides a password hash
+FIRST_RECONNECTING = 8  # client number; it keeps the ids apart from those of an ordinary load in the same second
 
 TABLE = "CREATE TABLE IF NOT EXISTS outage_writes (id bigint PRIMARY KEY, written timestamptz NOT NULL DEFAULT now())"
 INSERT = "INSERT INTO outage_writes (id) VALUES ($1)"
@@ -96,7 +99,7 @@ class Writer:
         self._connection: Any = None
         self._warned = False
 
-    async def write(self, stop: asyncio.Event, busy: asyncio.Event) -> None:
+    async def write(self, stop: asyncio.Event, busy: asyncio.Event, *, reconnect: bool = False) -> None:
         """Write while `busy` is set. When `stop` is set, finish the current attempt and return."""
         attempt = failures = 0
         due = time.monotonic()
@@ -119,7 +122,7 @@ class Writer:
             started = time.monotonic_ns()
             outcome, error = await self._insert(key)
             self._record(started, key, outcome, error)
-            if outcome != "ok":
+            if outcome != "ok" or reconnect:
                 self._drop()
             due = max(due + self._interval, time.monotonic())
             await asyncio.sleep(due - time.monotonic())
@@ -190,6 +193,7 @@ async def write(
     interval: float,
     seconds: float | None,
     timeout: float = STATEMENT_TIMEOUT,
+    reconnect: bool = False,
 ) -> None:
     """Runs all writers until SIGTERM, SIGINT or `seconds`."""
     stop = asyncio.Event()
@@ -208,9 +212,9 @@ async def write(
     if seconds is not None:
         loop.call_later(seconds, end)
     await prepare(uri)
-    await asyncio.gather(
-        *(Writer(uri, run, i, log, interval, timeout=timeout).write(stop, busy) for i in range(clients))
-    )
+    first = FIRST_RECONNECTING if reconnect else 0
+    writers = [Writer(uri, run, first + i, log, interval, timeout=timeout) for i in range(clients)]
+    await asyncio.gather(*(writer.write(stop, busy, reconnect=reconnect) for writer in writers))
 
 
 def _exit_with_parent(parent: int) -> None:
@@ -229,6 +233,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
     parser.add_argument("--interval", type=float, default=INTERVAL, help="seconds between two writes of a client")
     parser.add_argument("--timeout", type=float, default=STATEMENT_TIMEOUT, help="seconds to wait for a write")
     parser.add_argument("--seconds", type=float, help="stop by itself after so long; else at SIGTERM")
+    parser.add_argument("--reconnect", action="store_true", help="use a new connection for every write")
     parser.add_argument("--resolve", action="append", default=[], metavar="NAME=ADDRESS")
     args = parser.parse_args(arguments)
     uri = os.environ.get("DATABASE_URL", "")
@@ -244,7 +249,14 @@ def main(arguments: Sequence[str] | None = None) -> int:
     ):
         runner.run(
             write(
-                uri, run, log, clients=args.clients, interval=args.interval, seconds=args.seconds, timeout=args.timeout
+                uri,
+                run,
+                log,
+                clients=args.clients,
+                interval=args.interval,
+                seconds=args.seconds,
+                timeout=args.timeout,
+                reconnect=args.reconnect,
             )
         )
     return 0

@@ -1,4 +1,4 @@
-"""Set up Kubernetes and the clusters under test: Matriarch and its peer."""
+"""Set up Kubernetes and the clusters under test: Matriarch and its peers."""
 
 from __future__ import annotations
 
@@ -10,6 +10,8 @@ from typing import TYPE_CHECKING, Any, cast
 from urllib.parse import urlsplit, urlunsplit
 
 from bench.availability.runs import WHOLE
+from bench.cloudnative_pg.cluster import CloudNativePG
+from bench.cloudnative_pg.manifests import benchmark_spec
 from bench.history import archiving
 from bench.history.scene import revive
 from bench.patroni.cluster import Patroni
@@ -26,6 +28,8 @@ if TYPE_CHECKING:
     from bench.patroni.manifests import Settings
     from dev.clusters.cluster import Ground, Nodes
 
+PATRONI = "patroni"
+CLOUDNATIVE_PG = "cloudnative-pg"
 DEMO = "demo"
 OWN = "failover"
 VOLUME = "4Gi"
@@ -174,17 +178,19 @@ def replaced(uri: str, service: str) -> str:
 
 @dataclass(slots=True)
 class Peer:
-    """Patroni with one of its settings."""
+    """Patroni or CloudNativePG with one of its settings. `image` is that of the instances."""
 
     ground: Ground
     namespace: str
     settings: str
     image: str
     limits: dict[str, str] = field(default_factory=dict)
+    product: str = PATRONI
 
     @property
-    def cluster(self) -> Patroni:
-        return Patroni(Kubectl(self.ground.kubeconfig), self.namespace)
+    def cluster(self) -> Patroni | CloudNativePG:
+        kind = Patroni if self.product == PATRONI else CloudNativePG
+        return kind(Kubectl(self.ground.kubeconfig), self.namespace)
 
     def renew(self) -> None:
         """Recreate the three-instance cluster, with one retry."""
@@ -196,9 +202,17 @@ class Peer:
                 self._make()
 
     def _make(self) -> None:
-        say(f"making Patroni's cluster in {self.namespace}, settings {self.settings}")
-        self.cluster.create(self.image, cast("Settings", self.settings), VOLUME, self.limits)
-        self.cluster.wait_ready(timeout=120)
+        say(f"making a {self.product} cluster in {self.namespace}, settings {self.settings}")
+        cluster = self.cluster
+        if isinstance(cluster, Patroni):
+            cluster.create(self.image, cast("Settings", self.settings), VOLUME, self.limits)
+            cluster.wait_ready(timeout=120)
+            return
+        own_namespace(cluster.kubectl, self.namespace)
+        cluster.remove()
+        resources = cluster_manifest(cluster.name)["spec"]["resources"] | {"limits": self.limits}
+        cluster.create(self.image, benchmark_spec(self.settings, VOLUME, resources))
+        cluster.wait_ready(timeout=WHOLE)  # It creates one instance after the other.
 
     def remove(self) -> None:
         self.cluster.remove()

@@ -38,11 +38,14 @@ class Load:
         clients: int = 4,
         interval: float = 0.010,
         timeout: float = STATEMENT_TIMEOUT,
+        reconnect: bool = False,
     ) -> None:
         self.database = database
         self.log = log
         self.run = Run.now()
         self._options = ["--clients", str(clients), "--interval", str(interval), "--timeout", str(timeout)]
+        if reconnect:
+            self._options.append("--reconnect")
         self._process: subprocess.Popen[str] | None = None
         self._stopped = 0
         self._read = 0  # bytes of the log

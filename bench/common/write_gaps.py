@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import itertools
 from collections import Counter
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
@@ -78,6 +78,16 @@ class Figures:
     unknown: int
     lost: tuple[int, ...]
     errors: Mapping[str, int]
+    new_connection_gap: float | None = None
+
+    def with_new_connections(self, probe: Figures) -> Figures:
+        """Add the results of a client that used a new connection for every write."""
+        return replace(
+            self,
+            new_connection_gap=probe.gap.seconds,
+            acknowledged=self.acknowledged + probe.acknowledged,
+            lost=self.lost + probe.lost,
+        )
 
 
 def figures(

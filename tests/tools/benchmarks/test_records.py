@@ -75,8 +75,8 @@ def test_record_is_built_from_run_metrics() -> None:
 
 def test_text_table_has_one_aligned_row_per_fault() -> None:
     result = readable([*runs(0.5, 0.7), *runs(0.1, fault="agent-kill")]).splitlines()
-    assert result[0].split() == ["fault", "runs", "p50", "p95", "max", "acknowledged", "lost", "unknown"]
-    assert result[1].split() == ["pid1-kill", "2", "0.60", "0.70", "0.70", "2,000", "0", "4"]
+    assert result[0].split() == ["fault", "runs", "p50", "p95", "max", "acknowledged", "lost", "unknown", "connect-p50"]
+    assert result[1].split() == ["pid1-kill", "2", "0.60", "0.70", "0.70", "2,000", "0", "4", "–"]
     assert result[2].split()[:3] == ["agent-kill", "1", "0.10"]
     assert len({len(row) for row in result}) == 1
 
@@ -94,3 +94,12 @@ def test_markdown_table_lists_matriarch_first_and_notes_failures() -> None:
         ),
         "| **lost of acknowledged** | 2 of 2,000 | 0 of 2,000 (1 could not be read) |",
     ]  # node-cut has no runs, and therefore no row
+
+
+def test_new_connections_have_their_own_outage_and_their_losses_count() -> None:
+    sessions = Figures(Gap(2.0, 5, open_end=False), 2.0, 0.02, 10, 0, 0, (), {})
+    both = sessions.with_new_connections(replace(sessions, gap=Gap(180.0, 5, open_end=False), lost=(7,)))
+    assert (both.gap.seconds, both.new_connection_gap, both.acknowledged, both.lost) == (2.0, 180.0, 20, (7,))
+    records = [RUN, replace(RUN, new_connection_outage_s=180.0)]
+    assert summary(RUN.fault, records)["new_connection_p50_s"] == 180.0
+    assert "new connections 180.00" in markdown(records, [RUN.fault])
