@@ -15,19 +15,24 @@ SOCKETS = "/run/matriarch/pg"
 
 @dataclass(frozen=True, slots=True)
 class Import:
-    """It has the name of its target."""
+    """It has the name of its target, unless `own_name` is set."""
 
     target: Cluster
+    own_name: str = ""
+
+    @property
+    def name(self) -> str:
+        return self.own_name or self.target.name
 
     def create(self, **spec: Any) -> None:
-        manifest = resource("Import", self.target.name, {"cluster": self.target.name, **spec})
+        manifest = resource("Import", self.name, {"cluster": self.target.name, **spec})
         self.target.kubectl.apply(manifest, namespace=self.target.namespace)
 
     def get(self) -> Object:
-        return self.target.kubectl.need("import", self.target.name, self.target.namespace)
+        return self.target.kubectl.need("import", self.name, self.target.namespace)
 
     def request(self, stage: str) -> None:
-        self.target.kubectl.patch("import", self.target.name, self.target.namespace, {"spec": {"stage": stage}})
+        self.target.kubectl.patch("import", self.name, self.target.namespace, {"spec": {"stage": stage}})
 
     def reach(self, stage: str, *, timeout: float = 180) -> Object:
         """Request the stage and return the status. Raise DevError as soon as the Import stalls."""
