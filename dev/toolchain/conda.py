@@ -49,6 +49,10 @@ COREDNS = Ready(
     ("coredns=1.8.4=ha8f183a_0",),  # the first release that reads EndpointSlices of discovery.k8s.io/v1
     {"coredns": "c14c6f4a6aeabacd6fd5e4c29fd0047b008a87aa81bab68f952d202e0ba04ea7"},
 )
+GARAGE = Ready(
+    ("garage=2.2.0=he16cf4b_0",),
+    {"garage": "4998866a20d29a10003544bf564917b01327928a7dc05704e19ec22cc09a06e2"},
+)
 SEAWEEDFS = Ready(
     ("seaweedfs=4.18=hfc2019e_0",),
     {"weed": "a2493e2560472d9ff5db5b1f46f6ce1ebbd3ac6fd9341a4e541b5da903ca4817"},

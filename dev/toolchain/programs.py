@@ -9,6 +9,7 @@
 | coredns | the cluster's DNS server | dev/go/coredns/go.sum |
 | versitygw | a real S3 server on a folder, for tests | its version |
 | weed | SeaweedFS, the demo's S3 server; never compiled | dev/toolchain/conda.py |
+| garage | an S3 server without conditional writes, for tests; never compiled | dev/toolchain/conda.py |
 | fake-gcs-server | an emulator of Google Cloud Storage on a folder | its version |
 | helm | the chart's tool | its version |
 | kstatus | how Flux and Helm judge a resource, for tests | dev/go/kstatus/go.sum |
@@ -143,6 +144,7 @@ PROGRAMS = {
             tests=True,
             unoptimized=_VERSITYGW_UNUSED,
         ),
+        Program("garage", "seconds", ready=conda.GARAGE, tests=True),
         Program("weed", "seconds", ready=conda.SEAWEEDFS, tests=True),
         Program("fake-gcs-server", "2 min", module="github.com/fsouza/fake-gcs-server", version="v1.56.1", tests=True),
         Program("kstatus", "1 min", folder=GO / "kstatus", tests=True),

@@ -10,19 +10,23 @@ import hashlib
 import json
 import re
 import secrets
+import time
 from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any
 
-from matriarch.common.errors import Corrupt, Refused
+from matriarch.common.errors import Corrupt, Refused, Unavailable
 from matriarch.common.reasons import Reason
-from matriarch.repository.catalog import marker_key
+from matriarch.repository.catalog import STALE_AFTER, marker_key
 from matriarch.repository.crypto.format import canonical
 from matriarch.repository.folders import skim
 from matriarch.repository.spec import ClusterIdentity
-from matriarch.repository.stores.base import ObjectExists, Store
+from matriarch.repository.stores.base import MayOverwrite, ObjectExists, Store
+from matriarch.repository.stores.errors import no_conditional_writes
 
 OWNER = "owner.json"
+_CLAIM_ATTEMPTS = 12
+_CLAIMANT = re.compile(r"running/owner-(?P<system>.+)-[0-9a-f]+\.json")
 
 
 @dataclass(frozen=True, slots=True)
@@ -89,13 +93,22 @@ def require_cluster(store: Store) -> None:
 
 
 def claim(
-    store: Store, cluster: ClusterIdentity | None, system_identifier: str, now: str, *, sqlite: bool = False
+    store: Store,
+    cluster: ClusterIdentity | None,
+    system_identifier: str,
+    now: str,
+    *,
+    sqlite: bool = False,
+    for_wal: bool = False,
 ) -> None:
     """Claim the prefix for this database system, or verify that it already owns it.
 
     Ownership goes by system identifier. A resource recreated over retained volumes is the same system. A new cluster
-    with the same name is not, and its retention must never touch the old backups. Raises Refused (PrefixOwnedByAnother,
-    StoreOverwrites) before anything else is written.
+    with the same name is not, and its retention must never touch the old backups. Raises Refused (PrefixOwnedByAnother)
+    before anything else is written.
+
+    With `for_wal`, a store without conditional writes is refused too (StoreOverwrites). Backups have random names, but
+    two primaries write the same WAL names, and both could check a name before either writes it.
     """
     mine = {
         "format": 1,
@@ -107,21 +120,60 @@ def claim(
         **({"engine": "sqlite"} if sqlite else {}),
     }
     mine["sha256"] = digest(mine)
-    if (found := store.get(OWNER)) is None:
-        _require_conditional_writes(store)
-        with contextlib.suppress(ObjectExists):  # another writer was first: check which
-            store.put(OWNER, canonical(mine), if_absent=True)
-        check_owner(store, store.get(OWNER), system_identifier)
-    else:
+    found = store.get(OWNER)
+    if found is not None:
         check_owner(store, found, system_identifier)
-        _recheck_conditional_writes(store, found)
+    is_conditional = _has_conditional_writes(store, found)
+    if for_wal and not is_conditional:
+        raise no_conditional_writes(store.address)
+    if found is not None:
+        return
+    with contextlib.suppress(ObjectExists):  # another writer was first: check which
+        if is_conditional:
+            store.put(OWNER, canonical(mine), if_absent=True)
+        else:
+            _write_owner_exclusively(store, canonical(mine), system_identifier)
+    check_owner(store, store.get(OWNER), system_identifier)
+
+
+def _write_owner_exclusively(store: Store, content: bytes, system_identifier: str) -> None:
+    """Create the owner file without a conditional write. Raises ObjectExists or Unavailable.
+
+    If two systems both succeeded, the retention of one would delete the other's backup. Each claimant therefore writes
+    a marker and then lists the markers. Of two claimants, at least one sees the other, withdraws and tries again.
+    """
+    marker = marker_key(f"owner-{system_identifier}-{secrets.token_hex(8)}")
+    for _ in range(_CLAIM_ATTEMPTS):
+        store.put(marker, canonical({}))
+        try:
+            if _claimants(store) <= {system_identifier}:
+                store.put(OWNER, content, if_absent=True)
+                return
+        finally:
+            with contextlib.suppress(Refused):  # The sweep removes it if these credentials cannot.
+                store.delete(marker)
+        time.sleep(secrets.SystemRandom().uniform(0.1, 2.0))
+        if store.get(OWNER) is not None:
+            raise ObjectExists(OWNER)
+    raise Unavailable(
+        f"Another database is starting its first backup in {store.address}; give each database a prefix of its own. "
+        f"If that backup was killed, try again in {STALE_AFTER.seconds // 60} minutes.",
+        reason=Reason.STORE_UNAVAILABLE,
+    )
+
+
+def _claimants(store: Store) -> set[str]:
+    """Return the identifiers of the systems that are claiming the folder now."""
+    now = store.now()
+    recent = (entry.key for entry in store.list("running") if now - entry.modified <= STALE_AFTER)
+    return {match["system"] for key in recent if (match := _CLAIMANT.fullmatch(key))}
 
 
 def check_claim(store: Store, system_identifier: str) -> None:
     """Raise what `claim` would, including the errors of a store that cannot be written, but claim nothing."""
     if (found := store.get(OWNER)) is not None:
         check_owner(store, found, system_identifier)
-        _recheck_conditional_writes(store, found)
+        _has_conditional_writes(store, found)
 
 
 def sqlite_identifier(cluster: ClusterIdentity | None) -> str:
@@ -148,41 +200,31 @@ def digest(mark: Mapping[str, Any]) -> str:
     return hashlib.sha256(canonical({k: v for k, v in mark.items() if k != "sha256"})).hexdigest()
 
 
-def _require_conditional_writes(store: Store) -> None:
-    """Test that the store rejects a second conditional write to one key, or raise Refused (StoreOverwrites).
+def _has_conditional_writes(store: Store, owner_file: bytes | None) -> bool:
+    """Test whether the server refuses a conditional write to an existing key.
 
-    Some S3 servers accept `If-None-Match` but ignore it. There, an old primary could overwrite the new primary's WAL.
-    Checking before each write would not help, because both could check first.
+    Every claim repeats the test, because some servers stop honoring the condition when the bucket's versioning changes.
     """
+    # Writing the owner file over itself leaves nothing to delete. Success can also mean that a response was lost.
+    if owner_file is not None and _refuses_overwrite(store, OWNER, owner_file):
+        return True
     # Use a marker key: Object Lock does not apply there, and the sweep removes it if these credentials cannot.
     key = marker_key(f"claim-{secrets.token_hex(8)}")
-    overwrites = True
-    try:
-        for attempt in ("first", "second"):  # identical bytes would pass as a retry after a lost response
-            store.put(key, canonical({"attempt": attempt}), if_absent=True)
-    except ObjectExists:
-        overwrites = False
+    store.put(key, canonical({"attempt": "first"}))
+    refused = _refuses_overwrite(store, key, canonical({"attempt": "second"}))
     with contextlib.suppress(Refused):
         store.delete(key)
-    if overwrites:
-        raise Refused(
-            f"{store.address} ignores If-None-Match and overwrites write-once objects, so nothing is stored "
-            "there; upgrade that server or use another one.",
-            reason=Reason.STORE_OVERWRITES,
-        )
+    return refused
 
 
-def _recheck_conditional_writes(store: Store, owner_file: bytes) -> None:
-    """Repeat the test, because some servers stop honoring the condition when the bucket's versioning changes.
-
-    Writing the owner file's own content over it leaves nothing to delete and does no harm. Success can also mean that a
-    response was lost, so the full test then decides.
-    """
+def _refuses_overwrite(store: Store, key: str, data: bytes) -> bool:
+    if isinstance(store, MayOverwrite):
+        return store.refuses_overwrite(key, data)
     try:
-        store.put(OWNER, owner_file, if_absent=True)
+        store.put(key, data, if_absent=True)
     except ObjectExists:
-        return
-    _require_conditional_writes(store)
+        return True
+    return False
 
 
 def read_owner(store: Store) -> FolderOwner | None:

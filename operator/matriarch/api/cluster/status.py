@@ -255,6 +255,8 @@ class ArchiveBegun(Model):
     failing_since: Time | None = None
     gave_up_at: Time | None = None
     """When automatic archiving gave up without storing WAL. The next physical Backup retries."""
+    refused_generation: Int64 | None = None
+    """The spec's generation, if `walArchive` was given up because the store has no conditional writes."""
     message: Annotated[str, Field(max_length=1024)] | None = None
 
 

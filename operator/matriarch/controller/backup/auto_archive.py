@@ -17,11 +17,18 @@ from typing import Any
 from matriarch.api.backup.stores import BackupStore
 from matriarch.api.cluster.defaults import ClusterDefaults, WalArchiveDefaults, wal_archive
 from matriarch.api.cluster.spec import DatabaseCluster
+from matriarch.common.reasons import Reason
 from matriarch.controller.backup import store as backup_store
 from matriarch.controller.backup.store import StoreLocation
 from matriarch.controller.cluster.view import ERASING
 from matriarch.controller.env import Env
-from matriarch.decide.backup.auto_archive import AutoArchiveFacts, AutoArchiveState, step, wants_to_begin
+from matriarch.decide.backup.auto_archive import (
+    AutoArchiveFacts,
+    AutoArchiveState,
+    step,
+    step_requested,
+    wants_to_begin,
+)
 from matriarch.decide.backup.auto_archive import store as goes_to
 from matriarch.decide.jobs import check_dependencies
 from matriarch.decide.objects import annotations_of, parse_time, rfc3339, without_none
@@ -49,6 +56,8 @@ def with_effective_archive(
 def _in_force(cluster: DatabaseCluster, defaults: ClusterDefaults, begun: AutoArchiveState | None) -> ClusterDefaults:
     wal = defaults.wal_archive
     spec = cluster.spec.backup
+    if wal is not None and _is_refused(cluster, begun):
+        return replace(defaults, wal_archive=replace(wal, waits=True))
     if begun is None or not begun.works:
         return defaults
     buckets = _buckets(cluster)
@@ -62,6 +71,11 @@ def _in_force(cluster: DatabaseCluster, defaults: ClusterDefaults, begun: AutoAr
         return defaults
     # keep the store even if another is now listed first
     return replace(defaults, wal_archive=replace(wal, store=store))
+
+
+def _is_refused(cluster: DatabaseCluster, begun: AutoArchiveState | None) -> bool:
+    """Return whether the archive that the current spec requests was abandoned."""
+    return begun is not None and begun.refused_generation == cluster.metadata.generation
 
 
 def for_backups(cluster: DatabaseCluster, defaults: ClusterDefaults) -> ClusterDefaults:
@@ -82,9 +96,8 @@ async def next_archive_status(
     wal = _in_force(cluster, replace(defaults, wal_archive=asked), begun).wal_archive
     facts = _collect_facts(cluster, wal, open_, env)
     if asked is not None and not asked.waits:
-        # Remember the last store that worked, in case the archive is later removed from the spec.
-        found = AutoArchiveState(store=wal.name, proven=True) if facts.stored and wal is not None else begun
-        return _status(found) if found is not None and found.proven else None
+        found = step_requested(begun, facts, (wal or asked).name, cluster.metadata.generation)
+        return _status(found) if found is not None else None
     can = wants_to_begin(begun, facts) and not _outdated(cluster) and await _can_begin(cluster, defaults, env)
     found = step(begun, facts, can_begin=can)
     if found is None:
@@ -121,10 +134,10 @@ async def wait_for_archive(
 
 
 def abandon_reason(cluster: DatabaseCluster) -> str:
-    """Return why the automatic archive was abandoned, or an empty string if it was not."""
+    """Return why the archive was abandoned, or an empty string if it was not."""
     begun = _noted(cluster)
     asked = wal_archive(cluster.spec)
-    if begun is None or begun.works or asked is None or not asked.waits:
+    if begun is None or begun.works or asked is None or not (asked.waits or _is_refused(cluster, begun)):
         return ""
     return begun.why or "WAL was written faster than it was archived."
 
@@ -154,6 +167,9 @@ def _collect_facts(
         failing=not idle and cluster.status.primary is not None and not _outdated(cluster),
         pressure="VolumePressure" in true,
         problem=(archive.message if archive is not None else None) or "",
+        unsuitable=any(
+            c.type == "ArchivingWal" and c.reason == Reason.STORE_OVERWRITES for c in cluster.status.conditions
+        ),
     )
 
 
@@ -211,6 +227,7 @@ def _noted(cluster: DatabaseCluster) -> AutoArchiveState | None:
         failing_since=parse_time(found.failing_since),
         gave_up=parse_time(found.gave_up_at),
         why=found.message or "",
+        refused_generation=found.refused_generation,
     )
 
 
@@ -227,6 +244,7 @@ def _status(begun: AutoArchiveState) -> dict[str, Any]:
         "begunAt": rfc3339(begun.since),
         "failingSince": rfc3339(begun.failing_since),
         "gaveUpAt": rfc3339(begun.gave_up),
+        "refusedGeneration": begun.refused_generation,
         "message": begun.why[:1024] or None,
     }
     return without_none(found)

@@ -17,8 +17,8 @@ def condition(facts: ClusterSnapshot) -> Condition | None:
     """
     if not facts.desired.archives and facts.desired.archive_trouble:
         message = (
-            "WAL is not archived, so a restore loses all writes since its backup. Archiving had started "
-            f"automatically, and was stopped before WAL could fill the volumes: {facts.desired.archive_trouble} "
+            "WAL is not archived, so a restore loses all writes since its backup. Archiving had stored "
+            f"nothing, and was stopped before WAL could fill the volumes: {facts.desired.archive_trouble} "
             "Fix that and take a physical Backup to restart archiving, or set "
             "spec.backup.walArchive.enabled: false."
         )

@@ -5,7 +5,9 @@ space in the bucket, and on the volume while the bucket is unavailable.
 
 Archiving is on trial until the first file is stored. An automatic archive that has never worked is abandoned, because
 it would fill the volumes. One that has worked continues regardless of what happens to the backups or its store, because
-stopping and restarting it would leave a gap. Pure.
+stopping and restarting it would leave a gap.
+
+An archive that the spec requests is abandoned only if it has never worked and its store can never hold it. Pure.
 """
 
 from __future__ import annotations
@@ -29,6 +31,8 @@ class AutoArchiveState:
     failing_since: datetime | None = None
     gave_up: datetime | None = None
     why: str = ""
+    refused_generation: int | None = None
+    """The generation of the spec whose requested archive was abandoned."""
 
     @property
     def works(self) -> bool:
@@ -53,6 +57,8 @@ class AutoArchiveFacts:
     pressure: bool = False
     """Whether a volume is short of free space."""
     problem: str = ""
+    unsuitable: bool = False
+    """Whether the archiver found that the store has no conditional writes. Waiting cannot help then."""
 
 
 def wants_to_begin(begun: AutoArchiveState | None, facts: AutoArchiveFacts) -> bool:
@@ -88,6 +94,24 @@ def step(begun: AutoArchiveState | None, facts: AutoArchiveFacts, *, can_begin: 
         return replace(begun, failing_since=None)
     begun = replace(begun, failing_since=begun.failing_since or facts.now)
     assert begun.failing_since is not None
-    if facts.now - begun.failing_since < TRIAL and not facts.pressure:
+    if facts.now - begun.failing_since < TRIAL and not facts.pressure and not facts.unsuitable:
         return begun
     return replace(begun, gave_up=facts.now, why=facts.problem)
+
+
+def step_requested(
+    begun: AutoArchiveState | None, facts: AutoArchiveFacts, store_name: str, generation: int
+) -> AutoArchiveState | None:
+    """Like `step`, for an archive that the spec requests.
+
+    An abandoned archive is tried again after a change of the spec, and with each physical Backup to its store.
+    """
+    if facts.stored:  # Remember the store, in case the archive is later removed from the spec.
+        return AutoArchiveState(store=store_name, proven=True)
+    if begun is not None and begun.proven:
+        return begun
+    if begun is not None and begun.refused_generation == generation:
+        return None if wants_to_begin(begun, facts) else begun
+    if facts.unsuitable:
+        return AutoArchiveState(store=store_name, gave_up=facts.now, why=facts.problem, refused_generation=generation)
+    return None

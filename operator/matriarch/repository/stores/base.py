@@ -2,7 +2,8 @@
 
 Every implementation guarantees:
 
-- `Upload.finish`, and `put` with `if_absent`, never replace an object. Of two writers, one wins.
+- `Upload.finish`, and `put` with `if_absent`, never replace an object. Of two writers, one wins. A server without
+  conditional writes is the exception: see `MayOverwrite`.
 - An object is either absent or complete.
 - No call blocks forever.
 - Listings omit stray files (`is_stray`).
@@ -128,6 +129,18 @@ class BatchDeleter(ABC):
     @abstractmethod
     def delete_batch(self, keys: Sequence[str]) -> Sequence[str]:
         """Try to delete up to DELETE_BATCH objects, and return the keys whose deletion was not confirmed."""
+
+
+class MayOverwrite(ABC):
+    """A store whose server may ignore or reject conditional writes.
+
+    Until the server has refused an overwrite, the store checks that a key is free before it creates the object. Two
+    simultaneous writers of one key can then both succeed.
+    """
+
+    @abstractmethod
+    def refuses_overwrite(self, key: str, data: bytes) -> bool:
+        """Send a conditional write for a key that exists, and return whether the condition stopped it."""
 
 
 def clock_warnings(store: Store) -> list[str]:

@@ -22,6 +22,14 @@ def clock_skewed(where: str) -> Refused:
     return Refused(message, reason=Reason.CLOCK_SKEWED)
 
 
+def no_conditional_writes(where: str) -> Refused:
+    return Refused(
+        f"{where} does not support conditional writes (If-None-Match), so it can hold backups but no WAL archive: "
+        "a former primary could overwrite its successor's WAL. Set walArchive.store to another store.",
+        reason=Reason.STORE_OVERWRITES,
+    )
+
+
 def tls_failed(where: str, text: str, ca_variable: str = "REQUESTS_CA_BUNDLE") -> MatriarchError:
     if "CERTIFICATE" not in text.upper():  # the connection broke during the handshake
         return unavailable(where, text)

@@ -19,7 +19,7 @@ from contextlib import suppress
 from datetime import UTC, datetime, timedelta
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any, Literal, TypeVar
 
 from matriarch.common.errors import Corrupt, MatriarchError, Refused
 from matriarch.common.reasons import Reason
@@ -29,12 +29,13 @@ from matriarch.repository.stores.base import (
     MAX_GET_BYTES,
     BatchDeleter,
     Entry,
+    MayOverwrite,
     ObjectExists,
     UnfinishedUpload,
     is_stray,
 )
 from matriarch.repository.stores.credentials import read_secret
-from matriarch.repository.stores.errors import object_missing, object_replaced, object_too_large
+from matriarch.repository.stores.errors import no_conditional_writes, object_missing, object_replaced, object_too_large
 from matriarch.repository.stores.remote import PIECE, UPLOAD_MARK, RemoteStore
 from matriarch.repository.stores.s3_errors import (
     NAMED,
@@ -45,7 +46,6 @@ from matriarch.repository.stores.s3_errors import (
     is_not_implemented,
     is_precondition_failed,
     may_have_worked,
-    no_conditional_writes,
     required_field,
 )
 
@@ -60,12 +60,13 @@ IN_FLIGHT = 2  # parts being sent while the next one fills
 READ_TIMEOUT = 60.0  # seconds without response data before a request counts as lost
 
 
-class S3(RemoteStore[S3Store, "S3Client"], BatchDeleter):
+class S3(RemoteStore[S3Store, "S3Client"], BatchDeleter, MayOverwrite):
     """Implements `base.Store`."""
 
     CONNECTIONS = 9 * IN_FLIGHT  # enough for eight concurrent uploads, plus some spare
     SETTLED = (ObjectExists, Corrupt)
     _has_delete_objects = True
+    _conditions: Literal["unproven", "enforced", "rejected"] = "unproven"  # how the server treats If-None-Match
 
     @property
     def address(self) -> str:
@@ -153,18 +154,60 @@ class S3(RemoteStore[S3Store, "S3Client"], BatchDeleter):
                 failing_since = failing_since or time.monotonic()
                 self._wait_to_resume(error, failing_since)
 
+    def refuses_overwrite(self, key: str, data: bytes) -> bool:
+        request = {**self.locate(key), **self.protection(key), "Body": data, "ContentMD5": md5(data)}
+
+        def once() -> None:
+            try:
+                self.client.put_object(**request, IfNoneMatch="*")
+            except Exception as error:
+                if is_precondition_failed(error):
+                    self._conditions = "enforced"
+                elif is_not_implemented(error):
+                    self._conditions = "rejected"
+                else:
+                    raise
+            else:
+                self._conditions = "unproven"
+
+        self.call(once)
+        return self._conditions == "enforced"
+
+    def require_absent(self, key: str) -> None:
+        """Raise ObjectExists if the key is taken, unless the server is known to check that itself."""
+        if self._conditions != "enforced" and self._lists(key):
+            raise ObjectExists(key)
+
+    def send_conditionally(self, request: Callable[..., object]) -> None:
+        """Send a request that creates an object, with If-None-Match unless the server rejects that header."""
+        if self._conditions != "rejected":
+            try:
+                request(IfNoneMatch="*")
+                return
+            except Exception as error:
+                if not is_not_implemented(error):
+                    raise
+                if self._conditions == "enforced":  # The caller relied on the condition, and did not check the key.
+                    raise no_conditional_writes(self.address) from error
+            self._conditions = "rejected"
+        request()
+
     def put(self, key: str, data: bytes, *, if_absent: bool = False) -> None:
-        condition: dict[str, Any] = {"IfNoneMatch": "*"} if if_absent else {}
-        condition |= self.protection(key)
+        if if_absent:
+            self.require_absent(key)
+        request = {**self.locate(key), **self.protection(key), "Body": data, "ContentMD5": md5(data)}
         lost = False  # whether an earlier attempt may have succeeded, so that an existing object may be ours
 
         def once() -> None:
             nonlocal lost
             try:
-                self.client.put_object(**self.locate(key), Body=data, ContentMD5=md5(data), **condition)
+                if if_absent:
+                    self.send_conditionally(partial(self.client.put_object, **request))
+                else:
+                    self.client.put_object(**request)
+            except Refused:
+                raise
             except Exception as error:
-                if if_absent and is_not_implemented(error):
-                    raise no_conditional_writes(self.address) from error
                 no_answer = getattr(error, "response", None) is None
                 lost = lost or may_have_worked(error)  # record this before the check, which may also fail
                 # A server that rejects early may disconnect before its error is read, so check for the object.
@@ -226,7 +269,15 @@ class S3(RemoteStore[S3Store, "S3Client"], BatchDeleter):
     def unfinished(self) -> Iterator[UnfinishedUpload]:
         for page in self._pages("list_multipart_uploads", "", "KeyMarker", "UploadIdMarker"):
             for found in page.get("Uploads", ()):
-                yield UnfinishedUpload(found["Key"].removeprefix(self._prefix), found["UploadId"], found["Initiated"])
+                key = found["Key"].removeprefix(self._prefix)
+                begun = found.get("Initiated") or self._first_part_time(key, found["UploadId"])
+                yield UnfinishedUpload(key, found["UploadId"], begun)
+
+    def _first_part_time(self, key: str, upload_id: str) -> datetime:
+        """Date an upload on a server that lists no start times, such as SeaweedFS. Without parts, it counts as new."""
+        answer = self.unless_missing(lambda: self.client.list_parts(**self.locate(key), UploadId=upload_id, MaxParts=1))
+        parts = answer.get("Parts") if answer is not None else None
+        return parts[0]["LastModified"] if parts else self.now()
 
     def discard(self, upload: UnfinishedUpload) -> None:
         def once() -> None:
@@ -304,6 +355,11 @@ def _client(spec: S3Store, connections: int) -> S3Client:
             )
         return found
 
+    if spec.endpoint and not spec.endpoint.lower().startswith(("http://", "https://")):
+        raise Refused(
+            f"The endpoint of s3://{spec.bucket} must be a URL with a scheme, such as https://storage.example.com:9000.",
+            reason=Reason.STORE_REFUSED,
+        )
     folder = bool(spec.credentials)
     ca = Path(spec.credentials) / "ca.crt"
     path_style = spec.path_style if spec.path_style is not None else spec.endpoint is not None
@@ -428,17 +484,15 @@ class MultipartUpload:
 
     def _complete(self) -> None:
         parts: Any = [{"ETag": tag, "PartNumber": number} for number, tag in enumerate(self._sent, 1)]
+        request = {**self._target, "UploadId": str(self._id), "MultipartUpload": {"Parts": parts}}
+        self._store.require_absent(self._key)
         lost = False  # as in `put`
 
         def once() -> None:
             nonlocal lost
             try:
-                self._store.client.complete_multipart_upload(
-                    **self._target, UploadId=str(self._id), MultipartUpload={"Parts": parts}, IfNoneMatch="*"
-                )
+                self._store.send_conditionally(partial(self._store.client.complete_multipart_upload, **request))
             except Exception as error:
-                if is_not_implemented(error):
-                    raise no_conditional_writes(self._store.address) from error
                 lost = lost or may_have_worked(error)
                 # After a lost response, the upload may be missing because it was completed.
                 if lost and (is_missing(error) or is_precondition_failed(error)) and self._is_there():

@@ -41,7 +41,7 @@ def explain(error: BaseException, where: str) -> MatriarchError:
     tls = partial(tls_failed, ca_variable="AWS_CA_BUNDLE")
     table: tuple[tuple[type[BaseException], Callable[[str, str], MatriarchError]], ...] = (
         (boto.NoCredentialsError, _no_credentials),
-        (boto.PartialCredentialsError, _no_credentials),
+        (boto.PartialCredentialsError, _partial_credentials),
         (boto.NoRegionError, _no_region),
         (boto.SSLError, tls),
         (ssl.SSLError, tls),
@@ -121,20 +121,17 @@ def _explain_response(error: Exception, where: str) -> MatriarchError:
     return Refused(f"{where} rejected the request ({code or status}: {text}).", reason=Reason.STORE_REFUSED)
 
 
-def no_conditional_writes(where: str) -> Refused:
-    return Refused(
-        f"{where} does not implement conditional writes (If-None-Match), which keep backups and WAL from being "
-        "overwritten; use a server from the list in docs/backup/stores.md.",
-        reason=Reason.STORE_OVERWRITES,
-    )
-
-
 def _no_credentials(where: str, _: str) -> MatriarchError:
     return Refused(
-        f"There are no credentials for {where}; set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or give the "
-        "Pod's ServiceAccount an IAM role.",
+        f"There are no credentials for {where}. For a command, export AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY; "
+        "they are not read from .env. For a cluster, set the store's credentials, or give the Pod's ServiceAccount an "
+        "IAM role.",
         reason=Reason.CREDENTIALS_MISSING,
     )
+
+
+def _partial_credentials(where: str, text: str) -> MatriarchError:
+    return Refused(f"The credentials for {where} are incomplete ({text}).", reason=Reason.CREDENTIALS_MISSING)
 
 
 def _no_region(where: str, _: str) -> MatriarchError:

@@ -172,8 +172,10 @@ def test_object_of_another_writer_is_not_mistaken_for_our_own(
         return answer
 
     monkeypatch.setattr(FaultProxy, "_pass_on", replaced)
+    store = place.proxied()
+    assert store.refuses_overwrite("there", SMALL)  # The store now leaves the check to the server.
     place.proxy.inject(1, fault, matching=creates_object)
-    assert upload(key, data)(place.proxied()) == "exists"
+    assert upload(key, data)(store) == "exists"
     assert done.is_set()
     assert contents(place)[key] == other
 
@@ -194,7 +196,7 @@ def test_tls_requests_are_retried_after_a_fault(
         assert tls_server.ca_file is not None
         (tmp_path / "credentials" / "ca.crt").write_bytes(tls_server.ca_file.read_bytes())
         store = S3(spec, FastRetries())  # the default outage limit, as the first call also creates the client
-        secured.inject(1, fault)
+        secured.inject(1, fault, matching=creates_object)
         store.put("new", SMALL, if_absent=True)
         assert len(secured.faulted) == 1
         secured.inject(1, fault)

@@ -61,7 +61,7 @@ class IgnoresConditions(FaultProxy):
 
 @pytest.mark.parametrize("server", [RejectsConditions, IgnoresConditions])
 @pytest.mark.parametrize("worked_before", [False, True])
-def test_a_server_without_conditional_writes_is_named_at_once(s3server, tmp_path, server, worked_before):
+def test_a_server_without_conditional_writes_is_refused_for_wal_at_once(s3server, tmp_path, server, worked_before):
     direct = s3(s3server, "backups", tmp_path / "credentials", prefix=tmp_path.name)
     if worked_before:
         ownership.claim(direct, None, "1", "now")
@@ -71,7 +71,7 @@ def test_a_server_without_conditional_writes_is_named_at_once(s3server, tmp_path
         started = time.monotonic()
         for _ in range(2):
             with pytest.raises(Refused) as error:
-                ownership.claim(store, None, "1", "later")
+                ownership.claim(store, None, "1", "later", for_wal=True)
             assert error.value.reason == "StoreOverwrites"
         assert time.monotonic() - started < 30
     assert {entry.key: direct.get(entry.key) for entry in direct.list("")} == before

@@ -13,7 +13,7 @@ from matriarch.api.cluster.defaults import ClusterDefaults, fill
 from matriarch.api.cluster.spec import DatabaseCluster
 from matriarch.api.cluster.status import WalArchiveStatus
 from matriarch.controller.backup.auto_archive import abandon_reason, for_backups, with_effective_archive
-from matriarch.decide.backup.auto_archive import TRIAL, AutoArchiveFacts, AutoArchiveState, step
+from matriarch.decide.backup.auto_archive import TRIAL, AutoArchiveFacts, AutoArchiveState, step, step_requested
 
 NOW = datetime(2026, 3, 1, 12, tzinfo=UTC)
 BEFORE = NOW - timedelta(minutes=1)
@@ -220,3 +220,34 @@ def test_archive_store_is_recovered_from_the_lease_annotation(
     wal = with_effective_archive(found, fill("orders", found.spec), {"matriarch.dev/archives-to": "far"}).wal_archive
     assert wal is not None
     assert (wal.name, wal.waits) == archives
+
+
+def test_automatic_archive_in_an_unsuitable_store_is_abandoned_at_once():
+    assert step(NEW, observe(failing=True, unsuitable=True), can_begin=False).gave_up == NOW
+
+
+REFUSED = AutoArchiveState(store="main", gave_up=NOW, refused_generation=1)
+PROVEN = AutoArchiveState(store="main", proven=True)
+
+
+@pytest.mark.parametrize(
+    ("state", "facts", "generation", "after"),
+    [
+        pytest.param(None, observe(failing=True, pressure=True), 1, None, id="an outage"),
+        pytest.param(None, observe(stored=True), 1, PROVEN, id="works"),
+        pytest.param(None, observe(unsuitable=True), 1, REFUSED, id="unsuitable"),
+        pytest.param(PROVEN, observe(unsuitable=True), 1, PROVEN, id="worked before"),
+        pytest.param(REFUSED, observe(backup=BEFORE), 1, REFUSED, id="an earlier backup still runs"),
+        pytest.param(REFUSED, observe(backup=NOW + TRIAL), 1, None, id="a new backup"),
+        pytest.param(REFUSED, observe(), 2, None, id="the spec changed"),
+    ],
+)
+def test_requested_archive_is_abandoned_only_in_an_unsuitable_store(state, facts, generation, after):
+    assert step_requested(state, facts, "main", generation) == after
+
+
+def test_refused_archive_keeps_no_wal_until_the_spec_changes():
+    refused = {"store": "main", "gaveUpAt": "2026-03-01T12:00:00Z", "message": "Unsuitable.", "refusedGeneration": 1}
+    assert archives_to(cluster(refused, 0, asked={})) == ("main", True)
+    assert abandon_reason(cluster(refused, 0, asked={})) == "Unsuitable."
+    assert archives_to(cluster(refused | {"refusedGeneration": 0}, 0, asked={})) == ("main", False)

@@ -8,7 +8,9 @@ import pytest
 
 from matriarch.common.errors import Refused
 from matriarch.repository.spec import S3Store, StoreSpec
+from matriarch.repository.stores.credentials import in_memory
 from matriarch.repository.stores.factory import open_store
+from matriarch.repository.stores.s3 import S3
 from matriarch.repository.stores.s3_errors import explain
 
 KEY = "-----BEGIN PRIVATE KEY-----\nMIGHAgEAMBMG\n-----END PRIVATE KEY-----\n"
@@ -28,3 +30,18 @@ def test_invalid_access_key_is_refused_and_not_echoed(tmp_path: Path, entry: str
 def test_rejected_header_value_is_not_echoed() -> None:
     error = explain(ValueError(f"Invalid header value {f'Credential={KEY}'.encode()!r}"), "s3://backups")
     assert "MIGH" not in str(error)
+
+
+@pytest.mark.parametrize("endpoint", ["127.0.0.1:1", "s3://127.0.0.1:1"])
+def test_an_endpoint_without_its_scheme_gets_an_example(endpoint):
+    keys = in_memory({"access-key": "a", "secret-key": "b"})
+    with pytest.raises(Refused, match="https://"):
+        S3(S3Store(bucket="backups", endpoint=endpoint, credentials=keys)).check()
+
+
+def test_a_missing_variable_is_named(monkeypatch):
+    monkeypatch.setenv("AWS_EC2_METADATA_DISABLED", "true")
+    monkeypatch.setenv("AWS_ACCESS_KEY_ID", "a")
+    monkeypatch.delenv("AWS_SECRET_ACCESS_KEY", raising=False)
+    with pytest.raises(Refused, match="missing: AWS_SECRET_ACCESS_KEY"):
+        S3(S3Store(bucket="backups", endpoint="http://127.0.0.1:1", credentials="")).check()

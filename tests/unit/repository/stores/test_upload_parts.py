@@ -25,6 +25,9 @@ class SlowClient:
         self.pause = pause
         self.parts: dict[int, int] = {}
 
+    def list_objects_v2(self, **_):
+        return {"IsTruncated": False}
+
     def create_multipart_upload(self, **_: Any) -> dict[str, str]:
         return {"UploadId": "u"}
 

@@ -58,8 +58,8 @@ class WalRepository:
         return self._store.address
 
     def claim(self) -> None:
-        """Claim the prefix for this system, or check that it owns it. Raises Refused (PrefixOwnedByAnother)."""
-        ownership.claim(self._store, self._cluster, str(self._system), timestamp(self._store.now()))
+        """Claim the prefix, or check its owner. Raises Refused (PrefixOwnedByAnother, StoreOverwrites)."""
+        ownership.claim(self._store, self._cluster, str(self._system), timestamp(self._store.now()), for_wal=True)
 
     def put(self, name: WalName, data: bytes | bytearray, *, overwrite: bool = False) -> int:
         """Store a file and return the object's size, or 0 if it was already stored with the same content.
