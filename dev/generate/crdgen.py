@@ -19,6 +19,7 @@ _KEPT = (
     "type",
     "format",
     "enum",
+    "allOf",
     "pattern",
     "minLength",
     "maxLength",

@@ -95,6 +95,8 @@ def _type(part: dict[str, Any]) -> str:
 
 
 def _rules(schema: dict[str, Any], path: str) -> Iterator[tuple[str, str]]:
+    if schema.get("type") == "string":  # Its rule only checks the value's form.
+        return
     for rule in schema.get("x-kubernetes-validations", []):
         where = f"{path}{rule.get('fieldPath', '')}".lstrip(".")
         yield (f"`{where}`: " if where else ""), rule["message"]

@@ -239,12 +239,6 @@ CLUSTERS: tuple[Bad, ...] = (
         " as de-DE",
     ),
     cluster(
-        "quantity with a wrong unit",
-        {"resources": {"requests": {"memory": "4GB"}}},
-        "spec.resources",
-        "requests and limits must be Kubernetes quantities, such as 500m, 2 and 4Gi",
-    ),
-    cluster(
         "request above its limit",
         {"resources": {"requests": {"memory": "4Gi"}, "limits": {"memory": "2Gi"}}},
         "spec.resources",

@@ -12,6 +12,7 @@ from matriarch.api.model import (
     LIST_SET,
     ClusterName,
     Column,
+    Expected,
     Kind,
     Model,
     Resource,
@@ -35,7 +36,14 @@ TaskName = Literal[
 class MaintenanceWindow(Model):
     """When scheduled maintenance runs. Defaults to every day from 02:00 to 05:00 UTC."""
 
-    start: Annotated[str, Field(max_length=5, pattern=r"^([01]?[0-9]|2[0-3]):[0-5][0-9]$")] | None = None
+    start: (
+        Annotated[
+            str,
+            Field(max_length=5, pattern=r"^([01]?[0-9]|2[0-3]):[0-5][0-9]$"),
+            Expected("must be a time of day from 00:00 to 23:59, such as 02:30"),
+        ]
+        | None
+    ) = None
     """Local time at which the window opens, in quotes. Defaults to `"02:00"`."""
     hours: Annotated[int, Field(ge=1, le=24)] | None = None
     """How long it stays open. Defaults to 3."""

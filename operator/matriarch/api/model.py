@@ -147,6 +147,25 @@ def _children(part: Model) -> Iterator[tuple[str, Model]]:
             yield from ((f"{alias}[{i}]", item) for i, item in enumerate(value) if isinstance(item, Model))
 
 
+@dataclass(frozen=True, slots=True)
+class Expected:
+    """Annotates a string with a pattern. The API server then reports `message` instead of the regular expression."""
+
+    message: str
+
+    def __get_pydantic_json_schema__(self, schema: CoreSchema, handler: GetJsonSchemaHandler) -> JsonSchemaValue:
+        made = handler(schema)
+        rule = Rule(cel=f"self.matches(r'{made.pop('pattern')}')", message=self.message)
+        return {**made, "x-kubernetes-validations": [rule.as_schema()]}
+
+
+def at_least(field: str, minimum: str) -> str:
+    """Return CEL for the minimum of an optional `Quantity`. The field's own rule reports a malformed value."""
+    value = f"self.{field}"
+    comparison = f"quantity({value}).compareTo(quantity('{minimum}')) >= 0"
+    return f"!has({value}) || !{value}.matches(r'{QUANTITY}') || {comparison}"
+
+
 def list_map(*keys: str) -> dict[str, Any]:
     """Return `json_schema_extra` for a list that server-side apply merges item by item, by `keys`."""
     return {"x-kubernetes-list-type": "map", "x-kubernetes-list-map-keys": list(keys)}
@@ -169,17 +188,31 @@ InstanceName = Annotated[str, Field(min_length=3, max_length=42, pattern=r"^[a-z
 
 SecretKey = Annotated[str, Field(min_length=1, max_length=253, pattern=r"^[-._a-zA-Z0-9]+$")]
 
-Quantity = Annotated[str, Field(min_length=1, max_length=32, pattern=QUANTITY)]
+Quantity = Annotated[
+    str,
+    Field(min_length=1, max_length=32, pattern=QUANTITY),
+    Expected("must be a size such as 10Gi or 500Mi, without a space or a final B"),
+]
 """A Kubernetes quantity in its original spelling."""
 
 
-def int_or_string(max_length: int, pattern: str | None = None, *, minimum: int | None = None) -> Any:
+def int_or_string(max_length: int, pattern: str | None = None) -> Any:
     """Return annotations for a field that accepts both `2` and `"2"` and parses to a string."""
     schema: dict[str, Any] = {"x-kubernetes-int-or-string": True, "maxLength": max_length}
     if pattern:
         schema["pattern"] = pattern
-    if minimum is not None:  # the pattern applies only to strings
-        schema["minimum"] = minimum
+    return (BeforeValidator(_text), WithJsonSchema(schema))
+
+
+def resource_amount(**constraints: object) -> Any:
+    """Return annotations for a request or a limit: an integer, or a string that meets the schema's `constraints`.
+
+    A rule cannot explain `cpu: 0.5`, because the API server runs none after a type error. The explanation is therefore
+    an alternative "supported value", which the server prints. It exceeds maxLength, so it is never accepted.
+    """
+    explanation = {"enum": ["a quantity such as 500m, 2 or 4Gi; quote a fraction, as in '0.5'"]}
+    alternatives = [explanation, {"multipleOf": 1, **constraints}]
+    schema = {"x-kubernetes-int-or-string": True, "maxLength": 32, "allOf": [{"anyOf": alternatives}]}
     return (BeforeValidator(_text), WithJsonSchema(schema))
 
 

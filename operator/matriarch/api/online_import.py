@@ -11,6 +11,7 @@ from matriarch.api.model import (
     LIST_SET,
     ClusterName,
     Column,
+    Expected,
     Int64,
     Kind,
     Model,
@@ -20,6 +21,7 @@ from matriarch.api.model import (
     Rule,
     SecretKey,
     Time,
+    at_least,
 )
 from matriarch.api.role import SqlName
 from matriarch.api.status import AGE, MESSAGE, READY, Status
@@ -67,7 +69,14 @@ class ImportRollback(Model):
 
     enabled: bool | None = None
     """Defaults to true. While it is true, a cut-over without a way back is refused."""
-    host: Annotated[str, Field(max_length=253, pattern=r"^[-.:a-zA-Z0-9]+$")] | None = None
+    host: (
+        Annotated[
+            str,
+            Field(max_length=253, pattern=r"^[-.:a-zA-Z0-9]+$"),
+            Expected("must be a host name or an address without a scheme, such as db.example.com"),
+        ]
+        | None
+    ) = None
     """The address at which an outside source reaches the target's primary. Defaults to the name of its Service."""
     port: Annotated[int, Field(ge=1, le=65535)] | None = None
     """Defaults to 5432."""
@@ -119,8 +128,7 @@ class ImportSpec(Model):
             broken=lambda s: s.source.cluster == s.cluster,
         ),
         Rule(
-            cel="!has(self.maxRetainedWal) || "
-            f"quantity(self.maxRetainedWal).compareTo(quantity('{_LEAST_WAL_CAP}')) >= 0",
+            cel=at_least("maxRetainedWal", _LEAST_WAL_CAP),
             message=f"maxRetainedWal must be {_LEAST_WAL_CAP} or more, because the slot retains WAL during the whole "
             "copy: include a unit, as in 10Gi",
             field=".maxRetainedWal",

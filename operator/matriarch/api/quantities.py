@@ -2,20 +2,19 @@
 
 from __future__ import annotations
 
-import re
 from typing import Annotated, Any
 
-from matriarch.api.model import Rule, int_or_string
+from matriarch.api.model import Rule, at_least, resource_amount
 from matriarch.common.units import QUANTITY, quantity
 
 MINIMUM_STORAGE = "256Mi"
 
-Amount = Annotated[str, *int_or_string(32, QUANTITY, minimum=0)]
+Amount = Annotated[str, *resource_amount(pattern=QUANTITY, minimum=0)]
 """A value of `requests` or `limits`."""
 
 
 SIZE = Rule(
-    cel=f"!has(self.size) || quantity(self.size).compareTo(quantity('{MINIMUM_STORAGE}')) >= 0",
+    cel=at_least("size", MINIMUM_STORAGE),
     message=f"size must be {MINIMUM_STORAGE} or more, because an empty PostgreSQL instance needs that much: include a "
     "unit, as in 10Gi",
     field=".size",
@@ -46,12 +45,7 @@ def _is_above(amount: str, limit: str) -> bool:
     try:
         return quantity(amount) > quantity(limit)
     except ValueError:
-        return False  # another rule reports invalid quantities
-
-
-def _not_quantities(resources: Any) -> bool:
-    amounts = [*(resources.requests or {}).values(), *(resources.limits or {}).values()]
-    return not all(re.fullmatch(QUANTITY, amount) for amount in amounts)
+        return False  # the schema rejects invalid quantities
 
 
 # Before Kubernetes 1.34, the cost estimate of a CEL rule ignores the maxLength of an int-or-string, so a rule over all
@@ -60,16 +54,7 @@ def _not_quantities(resources: Any) -> bool:
 _USUAL = "['cpu', 'memory', 'ephemeral-storage']"
 
 
-def _are_quantities_cel(field: str) -> str:
-    return f"(!has(self.{field}) || {_USUAL}.all(n, !(n in self.{field}) || isQuantity(string(self.{field}[n]))))"
-
-
 RESOURCES: tuple[Rule, ...] = (
-    Rule(  # the schema rejects these too, but its message is a regular expression
-        cel=f"{_are_quantities_cel('requests')} && {_are_quantities_cel('limits')}",
-        message="requests and limits must be Kubernetes quantities, such as 500m, 2 and 4Gi",
-        broken=_not_quantities,
-    ),
     Rule(
         cel=f"!has(self.requests) || !has(self.limits) || {_USUAL}.all(n, !(n in self.requests) ||"
         " !(n in self.limits) || !isQuantity(string(self.requests[n])) || !isQuantity(string(self.limits[n])) ||"

@@ -20,6 +20,7 @@ from matriarch.api.model import (
     Rule,
     SecretKey,
     Time,
+    at_least,
 )
 from matriarch.api.role import SqlName
 from matriarch.api.status import AGE, MESSAGE, READY, Status
@@ -113,8 +114,7 @@ class SearchIndexSpec(Model):
             message="cluster and database cannot change: delete this SearchIndex and create it again",
         ),
         Rule(
-            cel="!has(self.maxRetainedWal) || "
-            f"quantity(self.maxRetainedWal).compareTo(quantity('{_LEAST_WAL_CAP}')) >= 0",
+            cel=at_least("maxRetainedWal", _LEAST_WAL_CAP),
             message=f"maxRetainedWal must be {_LEAST_WAL_CAP} or more, because a healthy slot also retains WAL: "
             "include a unit, as in 1Gi",
             field=".maxRetainedWal",

@@ -51,7 +51,8 @@ def _all() -> list[tuple[str, dict[str, Any]]]:
 
 def test_every_part_is_structural() -> None:
     for path, schema in _all():
-        assert not FORBIDDEN & set(schema), path
+        allowed = {"allOf"} if schema.get("x-kubernetes-int-or-string") else set()  # see `resource_amount`
+        assert FORBIDDEN & set(schema) <= allowed, path
         if schema.get("x-kubernetes-int-or-string") or path.endswith("parameters[]"):
             assert "type" not in schema, path
         else:

@@ -8,9 +8,9 @@ from pydantic import Field
 
 from matriarch.api.backup.options import MAX_RATE
 from matriarch.api.backup.rules import CRON
-from matriarch.api.model import Int64, Model, ObjectName, Quantity, Rule, Time, int_or_string, list_map
+from matriarch.api.model import Int64, Model, ObjectName, Quantity, Rule, Time, list_map, resource_amount
 
-Amount = Annotated[str, *int_or_string(32)]
+Amount = Annotated[str, *resource_amount()]
 
 Timing = Annotated[str, Field(max_length=256)]
 

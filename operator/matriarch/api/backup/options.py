@@ -6,13 +6,13 @@ from typing import Annotated, Literal
 
 from pydantic import Field
 
-from matriarch.api.model import Model, Rule
+from matriarch.api.model import Model, Rule, at_least
 from matriarch.common.units import quantity
 
 LEAST = 1 << 20  # bytes per second
 
 MAX_RATE = Rule(
-    cel="!has(self.maxRate) || quantity(self.maxRate).compareTo(quantity('1Mi')) >= 0",
+    cel=at_least("maxRate", "1Mi"),
     message="maxRate is in bytes per second and must be at least 1Mi, such as 20Mi: at a lower rate, one GiB takes "
     "over 15 minutes",
     field=".maxRate",

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import ClassVar, Literal
 
-from matriarch.api.model import Model, Quantity, Rule
+from matriarch.api.model import Model, Quantity, Rule, at_least
 from matriarch.common.units import quantity
 
 MIN_MEMORY = "8Mi"
@@ -20,7 +20,7 @@ class Cache(Model):
 
     rules: ClassVar[tuple[Rule, ...]] = (
         Rule(
-            cel=f"!has(self.memory) || quantity(self.memory).compareTo(quantity('{MIN_MEMORY}')) >= 0",
+            cel=at_least("memory", MIN_MEMORY),
             message=f"memory must be {MIN_MEMORY} or more: include a unit, as in 256Mi",
             field=".memory",
             broken=lambda cache: cache.memory is not None and quantity(cache.memory) < quantity(MIN_MEMORY),

@@ -7,10 +7,14 @@ from typing import Annotated, ClassVar
 from pydantic import Field
 from pydantic.alias_generators import to_snake
 
-from matriarch.api.model import Model, Rule
+from matriarch.api.model import Expected, Model, Rule
 from matriarch.common.units import parse_duration
 
-Timeout = Annotated[str, Field(max_length=16, pattern=r"^([0-9]{1,7}ms|([0-9]{1,4}(\.[0-9]{1,3})?[smh]){1,3})$")]
+Timeout = Annotated[
+    str,
+    Field(max_length=16, pattern=r"^([0-9]{1,7}ms|([0-9]{1,4}(\.[0-9]{1,3})?[smh]){1,3})$"),
+    Expected("must be a duration with a unit, such as 500ms, 10s or 1m30s"),
+]
 
 
 def timeout_seconds(text: Timeout) -> float:

@@ -165,6 +165,7 @@ CLUSTER_OBJECT: tuple[Rule, ...] = (
         cel="!has(self.status) || !has(self.status.volumeSize) ||"
         f" ({HAS_REPLICA_CEL} && !(has(self.spec.autoscaling) && has(self.spec.autoscaling.storage))) ||"
         " self.spec.storage.size == oldSelf.spec.storage.size ||"
+        " !isQuantity(self.spec.storage.size) ||"
         " quantity(self.spec.storage.size).compareTo(quantity(self.status.volumeSize)) >= 0",
         message=f"size cannot shrink {_SHRINKING}",
         message_cel="'size cannot shrink from ' + self.status.volumeSize + ' to ' + self.spec.storage.size +"

@@ -148,7 +148,9 @@ def _bucket(settings: Settings, name: str, location: str, pattern: str) -> str |
             settings.notes.untranslated.append(
                 f"{location} is ignored: {name} is not set, so no backups are stored there."
             )
-    return settings.matching(name, pattern, "a bucket name in lower case, without a scheme or path")
+    return settings.matching(
+        name, pattern, "a bucket name in lower case, without a scheme or path, such as acme-backups"
+    )
 
 
 def stored_key(text: str) -> str:
