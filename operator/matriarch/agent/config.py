@@ -6,11 +6,12 @@ import json
 import os
 from collections.abc import Mapping
 from dataclasses import dataclass, field
-from typing import Any, Literal
+from typing import Any
 
 from matriarch.agent.clock import SECOND
 from matriarch.common.documents import from_document
 from matriarch.common.errors import Refused
+from matriarch.common.store_kinds import Bucket, bucket_from_document
 from matriarch.decide.ha.timeouts import FailoverTimeouts
 from matriarch.decide.ha.voters import DesiredQuorum
 from matriarch.decide.replica_cluster import promotion
@@ -20,6 +21,7 @@ from matriarch.postgres.conninfo import Upstream
 from matriarch.postgres.monitoring import CustomQuery
 from matriarch.postgres.source_conninfo import SOURCE_ROLE
 from matriarch.postgres.version import MAJOR_VERSIONS, VERSIONS, MajorVersion, major_version
+from matriarch.repository.stores.credentials import SecretEntry
 
 CONFIG_KEY = "cluster.json"
 
@@ -81,19 +83,15 @@ class Environment:
 class ArchiveSettings:
     """The location of a WAL archive, written either by this cluster or by the cluster that it follows."""
 
-    bucket: str  # for Azure, `account/container`
-    prefix: str
-    region: str | None
-    endpoint: str | None
-    path_style: bool | None
+    bucket: Bucket
     keys: tuple[str, ...]
     max_rate: int | None  # bytes per second
-    lock: tuple[str, int] | None = None  # S3 Object Lock mode, and retention in days
-    kind: Literal["s3", "gcs", "azure"] = "s3"
-    project: str | None = None  # GCS only
     name: str = ""  # the store's name in the spec
-    sse: Literal["aws:kms", "AES256"] | None = None  # S3 server-side encryption
-    kms_key_id: str | None = None
+    credentials: tuple[SecretEntry, ...] = ()
+
+    @property
+    def prefix(self) -> str:
+        return self.bucket.prefix
 
     @classmethod
     def parse(cls, doc: Mapping[str, Any] | None) -> ArchiveSettings | None:
@@ -101,19 +99,14 @@ class ArchiveSettings:
         if doc is None:
             return None
         return cls(
-            bucket=str(doc["bucket"]),
-            prefix=str(doc["prefix"]),
-            region=doc.get("region"),
-            endpoint=doc.get("endpoint"),
-            path_style=doc.get("path_style"),
+            bucket=bucket_from_document(doc),
             keys=tuple(map(str, doc["keys"])),
             max_rate=int(doc["max_rate"]) if doc.get("max_rate") else None,
-            lock=(str(doc["lock"]["mode"]), int(doc["lock"]["days"])) if doc.get("lock") else None,
-            kind=doc["kind"] if doc.get("kind") in ("gcs", "azure") else "s3",
-            project=doc.get("project"),
             name=str(doc.get("name") or ""),
-            sse=doc.get("sse"),
-            kms_key_id=doc.get("kms_key_id"),
+            credentials=tuple(
+                SecretEntry(file=entry["file"], secret=entry["secret"], keys=tuple(entry["keys"]))
+                for entry in doc.get("credentials") or ()
+            ),
         )
 
 

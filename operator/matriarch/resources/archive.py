@@ -7,14 +7,15 @@ The mounts are optional, so that a missing Secret stops only archiving, which re
 from __future__ import annotations
 
 from matriarch.api.backup.stores import BackupStore, EncryptionKeyRef
-from matriarch.api.cluster.defaults import S3_REGION
 from matriarch.resources.blueprint import Blueprint, Object
 from matriarch.resources.store_secrets import (
+    CA,
     KEY_FILE,
     files_of,
     identity_labels,
     key_files,
     projected_volume,
+    without_alternatives,
 )
 
 STORE_PATH = "/etc/matriarch/archive-store"
@@ -63,36 +64,20 @@ def source_document(b: Blueprint) -> Object | None:
     return {**place, "keys": [KEY_FILE] if archive.key_secret is not None else []}
 
 
+def _credentials(store: BackupStore) -> list[Object]:
+    """List the files that the archiver must find, so that it can name a missing key."""
+    return [
+        {"file": file, "secret": each.secret, "keys": list(each.spellings(key))}
+        for each in files_of(store)
+        for key, file in each.files.items()
+        if file != CA
+    ]
+
+
 def _place(store: BackupStore) -> Object:
-    if (azure := store.azure) is not None:
-        return {
-            "kind": "azure",
-            # An agent from before Azure support takes any store for S3. No S3 bucket can have this name.
-            "bucket": f"{azure.account}/{azure.container}",
-            "prefix": (azure.prefix or "").strip("/"),
-            "endpoint": azure.endpoint,
-        }
-    if (gcs := store.gcs) is not None:
-        return {
-            "kind": "gcs",
-            "bucket": gcs.bucket,
-            "prefix": (gcs.prefix or "").strip("/"),
-            "endpoint": gcs.endpoint,
-            "project": gcs.project_id,
-        }
-    s3 = store.s3
-    assert s3 is not None  # guaranteed by the resource's validation rules
-    lock = s3.object_lock
-    sse = s3.server_side_encryption
-    return {
-        "bucket": s3.bucket,
-        "prefix": (s3.prefix or "").strip("/"),
-        "region": s3.region or S3_REGION,
-        "endpoint": s3.endpoint,
-        "path_style": s3.force_path_style,
-        **({} if lock is None else {"lock": {"mode": lock.mode.upper(), "days": lock.days}}),
-        **({} if sse is None else {"sse": sse.algorithm or "aws:kms", "kms_key_id": sse.kms_key_id}),
-    }
+    bucket = store.bucket
+    assert bucket is not None  # guaranteed by the resource's validation rules
+    return bucket.to_document() | {"credentials": _credentials(store)}
 
 
 def pod_labels(b: Blueprint) -> dict[str, str]:
@@ -125,12 +110,13 @@ def volumes(b: Blueprint) -> list[Object]:
 
 def is_mounted(b: Blueprint, pod: Object) -> bool:
     """Return whether an existing Pod has the Secrets with which the cluster archives now."""
-    mounted = {each["name"]: each.get("projected") for each in pod["spec"].get("volumes") or ()}
-    return all(mounted.get(v["name"]) == v["projected"] for v in volumes(b) if v["name"].startswith("archive-"))
+    mounted = {each["name"]: without_alternatives(each).get("projected") for each in pod["spec"].get("volumes") or ()}
+    desired = [without_alternatives(each) for each in volumes(b) if each["name"].startswith("archive-")]
+    return all(mounted.get(each["name"]) == each["projected"] for each in desired)
 
 
 def _of(name: str, store: BackupStore, keyed: tuple[EncryptionKeyRef, ...]) -> list[Object]:
-    files = files_of(store)
+    files = [each.in_both_spellings() for each in files_of(store)]
     found = [projected_volume(f"{name}-store", files, optional=True)] if files else []
     if keyed:
         present, *earlier = keyed

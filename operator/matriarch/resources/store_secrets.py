@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
-from dataclasses import dataclass
+import copy
+from collections.abc import Collection, Iterable, Mapping
+from dataclasses import dataclass, replace
 from typing import Any
 
 from matriarch.api.backup.stores import (
@@ -24,6 +25,8 @@ KEY_JSON, CREDENTIAL = "key.json", "credential"
 """The default keys within the Secrets."""
 KEY_FILE = "backup-key"
 """The file name of the encryption key in Jobs and instances. The store's earlier keys are mounted next to it."""
+ALTERNATIVE = ".alternative"
+"""The suffix of the file for a key's other spelling. `repository/stores/credentials.py` reads it."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -34,6 +37,27 @@ class SecretFiles:
     files: Mapping[str, str]
     optional: bool = False
 
+    @property
+    def alternatives(self) -> dict[str, str]:
+        """The other accepted spelling of each key that has one."""
+        return {key: f"AWS_{key}" for key in self.files if key in (ACCESS_KEY_ID, SECRET_ACCESS_KEY)}
+
+    def spellings(self, key: str) -> tuple[str, ...]:
+        return (key, self.alternatives[key]) if key in self.alternatives else (key,)
+
+    def spelled_as(self, present: Collection[str]) -> SecretFiles:
+        """Return the files for a required mount of a Secret that has the `present` keys."""
+        uses_alternatives = any(key in present for key in self.alternatives.values())
+        if not uses_alternatives:
+            return self
+        files = {key if key in present else self.spellings(key)[-1]: path for key, path in self.files.items()}
+        return replace(self, files=files)
+
+    def in_both_spellings(self) -> SecretFiles:
+        """Return the files for an optional mount, whose Secret may appear or change while the Pod runs."""
+        others = {other: self.files[key] + ALTERNATIVE for key, other in self.alternatives.items()}
+        return replace(self, files={**others, **self.files})
+
 
 def projected_volume(name: str, secrets: Iterable[SecretFiles], *, optional: bool = False) -> dict[str, Any]:
     sources = []
@@ -42,6 +66,30 @@ def projected_volume(name: str, secrets: Iterable[SecretFiles], *, optional: boo
         flags = {"optional": True} if optional or each.optional else {}
         sources.append({"secret": {"name": each.secret, "items": items, **flags}})
     return {"name": name, "projected": {"defaultMode": 0o440, "sources": sources}}
+
+
+def secrets_in(volume: dict[str, Any]) -> tuple[SecretFiles, ...]:
+    """Reverse `projected_volume`."""
+    return tuple(
+        SecretFiles(
+            secret=secret["name"],
+            files={item["key"]: item["path"] for item in secret["items"]},
+            optional=secret.get("optional", False),
+        )
+        for secret in (source["secret"] for source in volume["projected"]["sources"])
+    )
+
+
+def without_alternatives(volume: dict[str, Any]) -> dict[str, Any]:
+    """Return the volume without the keys' other spellings.
+
+    A Pod that lacks only those is up to date. Its image is from before 0.6, and could not read them.
+    """
+    volume = copy.deepcopy(volume)
+    for source in volume.get("projected", {}).get("sources", ()):
+        if items := source.get("secret", {}).get("items"):
+            source["secret"]["items"] = [item for item in items if not item["path"].endswith(ALTERNATIVE)]
+    return volume
 
 
 def key_files(key: EncryptionKeyRef, earlier: Iterable[EncryptionKeyRef] = ()) -> tuple[SecretFiles, ...]:

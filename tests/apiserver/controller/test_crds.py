@@ -13,7 +13,6 @@ from dev.clients.kubectl import Kubectl, KubectlError
 from dev.generate.files import KINDS
 from dev.host import PROJECT
 from matriarch.api.model import Resource
-from matriarch.common.units import QUANTITY
 from tests.apiserver.http import Http
 from tests.specs.api_cases import BAD, GOOD
 from tests.specs.api_manifests import API_VERSION, Bad, manifest
@@ -63,8 +62,42 @@ def test_invalid_spec_is_rejected_with_the_exact_message(http: Http, namespace: 
     else:
         answer = http.create(manifest(case.kind, case.change, case.name), namespace)
     assert answer.code == 422, answer.body
-    causes = [cause for cause in answer.causes if QUANTITY not in cause[1]]  # the schema refuses a bad quantity too
+    causes = answer.causes
     assert [(field, message.split(": ", 2)[2]) for field, message in causes] == [(case.field, case.message)]
+
+
+def with_store(**kind):
+    return {"backup": {"stores": [{"name": "main", **kind}]}}
+
+
+@pytest.mark.parametrize(
+    ("kind", "change", "field", "example"),
+    [
+        *(
+            ("DatabaseCluster", {"storage": {"size": size}}, "size", "10Gi")
+            for size in ("10GB", "10GiB", "10 Gi", "10g")
+        ),
+        ("DatabaseCluster", with_store(local={"size": "1TB"}), "size", "10Gi"),
+        ("DatabaseCluster", with_store(s3={"bucket": "s3://acme/path"}), "bucket", "acme-backups"),
+        ("DatabaseCluster", with_store(gcs={"bucket": "gs://acme"}), "bucket", "acme-backups"),
+        ("DatabaseCluster", with_store(azure={"account": "acme", "container": "a/b"}), "container", "acme-backups"),
+        ("DatabaseCluster", with_store(s3={"bucket": "acme", "endpoint": "minio:9000"}), "endpoint", "https://"),
+        ("DatabaseCluster", with_store(s3={"bucket": "acme", "endpoint": "http://s3/acme"}), "endpoint", "https://"),
+        ("DatabaseCluster", with_store(s3={"bucket": "acme", "prefix": "s3://a/b"}), "prefix", "databases/prod"),
+        ("DatabaseCluster", {"resources": {"requests": {"cpu": 0.5}}}, "cpu", "500m"),
+        ("DatabaseCluster", {"resources": {"limits": {"memory": "4GB"}}}, "memory", "4Gi"),
+        ("DatabaseCluster", {"cache": {"memory": "256MB"}}, "memory", "500Mi"),
+        ("Backup", {"maxRate": "20MB/s"}, "maxRate", "500Mi"),
+        ("BackupSchedule", {"drill": {"cron": "@weekly", "resources": {"limits": {"cpu": 1.5}}}}, "cpu", "500m"),
+        ("Restore", {"source": {"backup": None, "store": {"s3": {"bucket": "acme/path"}}}}, "bucket", "acme-backups"),
+        ("Import", {"maxRetainedWal": "10GB"}, "maxRetainedWal", "10Gi"),
+    ],
+)
+def test_a_wrong_form_gets_an_example_and_no_regular_expression(http, kind, change, field, example):
+    answer = http.create(manifest(kind, change), "default", dry_run=True)
+    assert answer.code == 422
+    assert any(path.endswith(field) and example in message for path, message in answer.causes), answer.causes
+    assert "^" not in answer.body["message"]
 
 
 @pytest.mark.parametrize("value", [[], ["pgaudit"], {}, {"log": "ddl"}, "x" * 4097])

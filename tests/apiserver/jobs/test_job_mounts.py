@@ -186,3 +186,13 @@ async def test_custom_secret_keys_are_mounted(world: World) -> None:
     task = task_of(job)
     assert task.server is not None
     assert task.server.hosts == (f"orders-rw.{world.namespace}.svc",)
+
+
+async def test_keys_with_the_aws_prefix_are_mounted_under_the_usual_file_names(world):
+    await world.make("Secret", "aws", stringData={"AWS_ACCESS_KEY_ID": "a", "AWS_SECRET_ACCESS_KEY": "b"})
+    store = {"name": "offsite", "s3": {"bucket": "backups", "credentials": {"secretName": "aws"}}}
+    await world.cluster(stores=[], backup={"stores": [store]})
+    _, job = await start_backup(world)
+    (volume,) = (each for each in job["spec"]["template"]["spec"]["volumes"] if each["name"] == "store")
+    items = [{"key": "AWS_ACCESS_KEY_ID", "path": "access-key"}, {"key": "AWS_SECRET_ACCESS_KEY", "path": "secret-key"}]
+    assert volume["projected"]["sources"] == [{"secret": {"name": "aws", "items": items}}]

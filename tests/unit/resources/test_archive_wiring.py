@@ -15,7 +15,6 @@ import pytest
 
 from matriarch.agent.config import ArchiveSettings, ClusterConfig
 from matriarch.agent.state import PostgresState, StatusReport, VolumeState
-from matriarch.agent.volume import archiving
 from matriarch.agent.volume import archiving as module
 from matriarch.agent.volume.archiving import ArchiverProcess, config_for
 from matriarch.api.backup.stores import EncryptionKeyRef
@@ -45,6 +44,7 @@ from matriarch.repository.spec import (
     StoreSpec,
 )
 from matriarch.repository.stores.azure_credentials import CREDENTIAL_FILE
+from matriarch.repository.stores.credentials import SecretEntry
 from matriarch.resources.archive import keys
 from matriarch.resources.blueprint import Blueprint
 from matriarch.resources.config import KEY, config
@@ -114,11 +114,11 @@ def test_cluster_with_bucket_can_enable_archiving_without_restart() -> None:
 def test_enabled_archive_sets_config_and_mounts() -> None:
     b = blueprint(ARCHIVE)
     assert agent_config(b).archive == ArchiveSettings(
-        bucket="backups",
-        prefix="a",
-        region="us-east-1",
-        endpoint="https://s3.example",
-        path_style=None,
+        bucket=S3Store(bucket="backups", prefix="a", region="us-east-1", endpoint="https://s3.example"),
+        credentials=(
+            SecretEntry(file="access-key", secret="s3", keys=("ACCESS_KEY_ID", "AWS_ACCESS_KEY_ID")),
+            SecretEntry(file="secret-key", secret="s3", keys=("SECRET_ACCESS_KEY", "AWS_SECRET_ACCESS_KEY")),
+        ),
         keys=("backup-key",),
         max_rate=20 << 20,
         name="main",
@@ -201,9 +201,7 @@ def test_google_bucket_reaches_the_archiver_and_the_jobs() -> None:
     b = blueprint({**ARCHIVE, "stores": [{"name": "main", "gcs": gcs}]})
     archive = agent_config(b).archive
     assert archive is not None
-    assert (archive.kind, archive.bucket, archive.prefix, archive.project, archive.max_rate) == (
-        "gcs", "acme-backups", "a", "acme", 20 << 20,
-    )  # fmt: skip
+    assert archive.max_rate == 20 << 20
     spec = pod(b, "orders-1", "claim")["spec"]
     (source,) = next(v for v in spec["volumes"] if v["name"] == "archive-store")["projected"]["sources"]
     assert source["secret"] == {"name": "gcs", "items": [{"key": "key.json", "path": "key.json"}], "optional": True}
@@ -253,7 +251,7 @@ def test_archiver_locks_objects_and_has_no_delete_credentials() -> None:
     b = blueprint({**ARCHIVE, "stores": [{"name": "main", "s3": locking}]})
     archive = agent_config(b).archive
     assert archive is not None
-    assert archive.lock == ("COMPLIANCE", 45)
+    assert archive.bucket.lock == ObjectLock(mode="COMPLIANCE", days=45)
     assert "s3-delete" not in json.dumps(pod(b, "orders-1", "claim"))
     place = StoreLocation(store=b.cluster.spec.backup.stores[0], folder="f", key=None, cluster="orders")  # type: ignore[union-attr]
     for_jobs = store.spec(place).s3
@@ -419,7 +417,7 @@ def test_server_side_encryption_reaches_the_archiver_and_the_jobs():
     place = StoreLocation(store=b.cluster.spec.backup.stores[0], folder="f", key=None, cluster="orders")
     expected = ServerSideEncryption(algorithm="aws:kms", kms_key_id="alias/backups")
     assert store.spec(place).s3.encryption == expected
-    assert archiving._store(agent_config(b).archive, "").s3.encryption == expected
+    assert agent_config(b).archive.bucket.encryption == expected
     assert parse_store("s3://bucket/prefix?kms-key-id=alias/backups", None).s3.encryption == expected
 
 

@@ -14,6 +14,7 @@ import os
 import signal
 import sys
 import time
+from dataclasses import replace
 from typing import Any
 
 from matriarch.agent.config import ArchiveSettings
@@ -25,15 +26,7 @@ from matriarch.common.errors import Unavailable
 from matriarch.decide.replica_cluster import token as tokens
 from matriarch.postgres.lsn import segment_name
 from matriarch.postgres.timeline import WalPosition
-from matriarch.repository.spec import (
-    AzureStore,
-    ClusterIdentity,
-    GcsStore,
-    ObjectLock,
-    S3Store,
-    ServerSideEncryption,
-    StoreSpec,
-)
+from matriarch.repository.spec import ClusterIdentity, StoreSpec
 
 log = logging.getLogger(__name__)
 
@@ -222,7 +215,8 @@ def config_for(
         cluster=ClusterIdentity(
             namespace=env.namespace, name=env.cluster, uid=instance.config.uid if instance.config is not None else ""
         ),
-        store=_store(settings, credentials),
+        store=StoreSpec.of(replace(settings.bucket, credentials=credentials)),
+        credentials=settings.credentials,
         own_folder=True,
         pgdata=str(paths.pgdata),
         keys=settings.keys,
@@ -232,45 +226,3 @@ def config_for(
         max_rate=settings.max_rate,
         parent=os.getpid(),
     )
-
-
-def _store(settings: ArchiveSettings, credentials: str) -> StoreSpec:
-    if settings.kind == "azure":
-        account, _, container = settings.bucket.partition("/")
-        return StoreSpec(
-            azure=AzureStore(
-                account=account,
-                container=container,
-                prefix=settings.prefix,
-                endpoint=settings.endpoint,
-                credentials=credentials,
-            )
-        )
-    if settings.kind == "gcs":
-        return StoreSpec(
-            gcs=GcsStore(
-                bucket=settings.bucket,
-                prefix=settings.prefix,
-                project=settings.project,
-                endpoint=settings.endpoint,
-                credentials=credentials,
-            )
-        )
-    return StoreSpec(
-        s3=S3Store(
-            bucket=settings.bucket,
-            prefix=settings.prefix,
-            region=settings.region,
-            endpoint=settings.endpoint,
-            path_style=settings.path_style,
-            credentials=credentials,
-            lock=_lock(settings.lock),
-            encryption=settings.sse and ServerSideEncryption(algorithm=settings.sse, kms_key_id=settings.kms_key_id),
-        )
-    )
-
-
-def _lock(asked: tuple[str, int] | None) -> ObjectLock | None:
-    if asked is None:
-        return None
-    return ObjectLock(mode="GOVERNANCE" if asked[0] == "GOVERNANCE" else "COMPLIANCE", days=asked[1])

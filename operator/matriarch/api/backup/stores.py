@@ -2,16 +2,35 @@
 
 from __future__ import annotations
 
+from collections.abc import Collection
 from typing import Annotated, ClassVar, Literal
 
 from pydantic import Field
 
-from matriarch.api.model import Model, ObjectName, Quantity, Rule, SecretKey, list_map
+from matriarch.api.model import Expected, Model, ObjectName, Quantity, Rule, SecretKey, at_least, list_map
+from matriarch.common import store_kinds
 from matriarch.common.units import quantity
 
 PLAINTEXT = "i-accept-plaintext-backups"
+S3_REGION = "us-east-1"
 
 StoreName = Annotated[str, Field(min_length=1, max_length=40, pattern=r"^[a-z0-9]([-a-z0-9]*[a-z0-9])?$")]
+Prefix = Annotated[
+    str,
+    Field(max_length=256, pattern=r"^[-_.=a-zA-Z0-9/]*$"),
+    Expected("must be a folder such as databases/prod, with only letters, digits and the characters -_.=/"),
+]
+Endpoint = Annotated[
+    str,
+    Field(max_length=512, pattern=r"^https?://[^/?#\s]+/?$"),
+    Expected("must be a URL with a scheme and without a bucket or path, such as https://storage.example.com:9000"),
+]
+AzureEndpoint = Annotated[
+    str,
+    Field(max_length=512, pattern=r"^https?://[-.:\[\]a-zA-Z0-9]+(/[a-z0-9]+)?/?$"),
+    Expected("must be the account's URL without a query, such as https://acmebackups.blob.core.windows.net"),
+]
+_BARE_NAME = Expected("must be a name in lower case, such as acme-backups, and not a URL: put a path in prefix")
 
 
 class EncryptionKeyRef(Model):
@@ -29,9 +48,9 @@ class S3Credentials(Model):
     secret_name: ObjectName
     """The Secret's name, in the same namespace."""
     access_key_id_key: SecretKey | None = None
-    """Key in the Secret. Defaults to `ACCESS_KEY_ID`."""
+    """Key in the Secret. Defaults to `ACCESS_KEY_ID`, or else `AWS_ACCESS_KEY_ID`."""
     secret_access_key_key: SecretKey | None = None
-    """Key in the Secret. Defaults to `SECRET_ACCESS_KEY`."""
+    """Key in the Secret. Defaults to `SECRET_ACCESS_KEY`, or else `AWS_SECRET_ACCESS_KEY`."""
 
 
 class S3Ca(Model):
@@ -72,13 +91,13 @@ class ServerSideEncryption(Model):
 class S3Bucket(Model):
     """An S3-compatible bucket to read."""
 
-    bucket: Annotated[str, Field(min_length=3, max_length=63, pattern=r"^[a-z0-9][-.a-z0-9]*[a-z0-9]$")]
+    bucket: Annotated[str, Field(min_length=3, max_length=63, pattern=r"^[a-z0-9][-.a-z0-9]*[a-z0-9]$"), _BARE_NAME]
     """An existing bucket."""
-    prefix: Annotated[str, Field(max_length=256, pattern=r"^[-_.=a-zA-Z0-9/]*$")] | None = None
+    prefix: Prefix | None = None
     """Key prefix. Each cluster has its own folder under it."""
     region: Annotated[str, Field(min_length=1, max_length=64)] | None = None
     """Defaults to `us-east-1`."""
-    endpoint: Annotated[str, Field(max_length=512, pattern=r"^https?://[^/?#\s]+/?$")] | None = None
+    endpoint: Endpoint | None = None
     """Server URL. Defaults to Amazon S3."""
     force_path_style: bool | None = None
     """Uses path-style addressing. Defaults to true only if `endpoint` is set."""
@@ -95,6 +114,23 @@ class S3Store(S3Bucket):
     object_lock: ObjectLock | None = None
     server_side_encryption: ServerSideEncryption | None = None
 
+    def settings(self) -> store_kinds.S3Store:
+        lock = self.object_lock
+        encryption = None
+        if (sse := self.server_side_encryption) is not None:
+            encryption = store_kinds.ServerSideEncryption(
+                algorithm=sse.algorithm or "aws:kms", kms_key_id=sse.kms_key_id
+            )
+        return store_kinds.S3Store(
+            bucket=self.bucket,
+            prefix=self.prefix or "",
+            region=self.region or S3_REGION,
+            endpoint=self.endpoint,
+            path_style=self.force_path_style,
+            lock=store_kinds.ObjectLock.parse(lock.mode, lock.days) if lock is not None else None,
+            encryption=encryption,
+        )
+
 
 class GcsCredentials(Model):
     """A Secret with a service account key."""
@@ -108,11 +144,11 @@ class GcsCredentials(Model):
 class GcsBucket(Model):
     """A Google Cloud Storage bucket to read."""
 
-    bucket: Annotated[str, Field(min_length=3, max_length=222, pattern=r"^[a-z0-9][-_.a-z0-9]*[a-z0-9]$")]
+    bucket: Annotated[str, Field(min_length=3, max_length=222, pattern=r"^[a-z0-9][-_.a-z0-9]*[a-z0-9]$"), _BARE_NAME]
     """An existing bucket."""
-    prefix: Annotated[str, Field(max_length=256, pattern=r"^[-_.=a-zA-Z0-9/]*$")] | None = None
+    prefix: Prefix | None = None
     """Key prefix. Each cluster has its own folder under it."""
-    endpoint: Annotated[str, Field(max_length=512, pattern=r"^https?://[^/?#\s]+/?$")] | None = None
+    endpoint: Endpoint | None = None
     """Server URL. Defaults to Google's. Credentials are sent only over TLS."""
     credentials: GcsCredentials | None = None
     """Defaults to the Pod's workload identity or the node's identity."""
@@ -140,6 +176,11 @@ class GcsStore(GcsBucket):
     project_id: Annotated[str, Field(max_length=64, pattern=r"^[a-z]([-a-z0-9.:]*[a-z0-9])?$")] | None = None
     """Project for the client library. Optional, because bucket names are globally unique."""
 
+    def settings(self) -> store_kinds.GcsStore:
+        return store_kinds.GcsStore(
+            bucket=self.bucket, prefix=self.prefix or "", project=self.project_id, endpoint=self.endpoint
+        )
+
 
 class AzureCredentials(Model):
     """A Secret with an account key, a SAS token or a connection string."""
@@ -153,19 +194,26 @@ class AzureCredentials(Model):
 class AzureStore(Model):
     """An Azure Blob Storage container."""
 
-    account: Annotated[str, Field(min_length=3, max_length=24, pattern=r"^[a-z0-9]+$")]
+    account: Annotated[
+        str,
+        Field(min_length=3, max_length=24, pattern=r"^[a-z0-9]+$"),
+        Expected("must be the account's name in lower-case letters and digits, such as acmebackups"),
+    ]
     """The storage account."""
-    container: Annotated[str, Field(min_length=3, max_length=63, pattern=r"^[a-z0-9](-?[a-z0-9])+$")]
+    container: Annotated[str, Field(min_length=3, max_length=63, pattern=r"^[a-z0-9](-?[a-z0-9])+$"), _BARE_NAME]
     """An existing container."""
-    prefix: Annotated[str, Field(max_length=256, pattern=r"^[-_.=a-zA-Z0-9/]*$")] | None = None
+    prefix: Prefix | None = None
     """Name prefix. Each cluster has its own folder under it."""
-    endpoint: Annotated[str, Field(max_length=512, pattern=r"^https?://[-.:\[\]a-zA-Z0-9]+(/[a-z0-9]+)?/?$")] | None = (
-        None
-    )
+    endpoint: AzureEndpoint | None = None
     """The account's URL. Defaults to `https://<account>.blob.core.windows.net`."""
     credentials: AzureCredentials | None = None
     """Defaults to the Pod's AKS workload identity."""
     ca: S3Ca | None = None
+
+    def settings(self) -> store_kinds.AzureStore:
+        return store_kinds.AzureStore(
+            account=self.account, container=self.container, prefix=self.prefix or "", endpoint=self.endpoint
+        )
 
 
 class LocalStore(Model):
@@ -192,11 +240,18 @@ class LocalStore(Model):
     )
 
 
-ONE_KIND = Rule(
-    cel="[has(self.s3), has(self.gcs), has(self.azure), has(self.local)].filter(x, x).size() == 1",
-    message="set exactly one of s3, gcs, azure and local",
-    broken=lambda s: sum(kind is not None for kind in (s.s3, s.gcs, s.azure, s.local)) != 1,
-)
+def exactly_one(kinds: Collection[str], explanation: str = "") -> Rule:
+    """Return the rule that a model has one of these kinds of store."""
+    *others, last = kinds
+    present = ", ".join(f"has(self.{kind})" for kind in kinds)
+    return Rule(
+        cel=f"[{present}].filter(x, x).size() == 1",
+        message=f"set exactly one of {', '.join(others)} and {last}{explanation}",
+        broken=lambda model: sum(getattr(model, kind) is not None for kind in kinds) != 1,
+    )
+
+
+ONE_KIND = exactly_one(store_kinds.STORE_KINDS)
 
 
 class BackupStore(Model):
@@ -210,6 +265,18 @@ class BackupStore(Model):
     local: LocalStore | None = None
 
     rules: ClassVar[tuple[Rule, ...]] = (ONE_KIND,)
+
+    @property
+    def bucket(self) -> store_kinds.Bucket | None:
+        """The bucket's settings with their defaults, or None for a local store."""
+        members = (getattr(self, kind) for kind in store_kinds.BUCKET_KINDS)
+        return next((member.settings() for member in members if member is not None), None)
+
+
+def source_store(source: Model) -> BackupStore:
+    """Return the unnamed store that a Restore or a replica cluster reads."""
+    members = source.model_dump(include=set(store_kinds.STORE_KINDS), exclude_none=True)
+    return BackupStore(name="source", **members)
 
 
 class Encryption(Model):
@@ -277,7 +344,7 @@ class WalArchive(Model):
 
     rules: ClassVar[tuple[Rule, ...]] = (
         Rule(
-            cel="!has(self.maxRate) || quantity(self.maxRate).compareTo(quantity('1Mi')) >= 0",
+            cel=at_least("maxRate", "1Mi"),
             message="maxRate is in bytes per second and must be at least 1Mi: at a lower rate, archiving cannot keep "
             "up with writes",
             field=".maxRate",
@@ -340,7 +407,7 @@ class BackupSettings(Model):
 
     rules: ClassVar[tuple[Rule, ...]] = (
         Rule(
-            cel="!has(self.jobMemory) || quantity(self.jobMemory).compareTo(quantity('256Mi')) >= 0",
+            cel=at_least("jobMemory", "256Mi"),
             message="jobMemory must be at least 256Mi, the minimum for every Job: set a larger value, such as 2Gi, "
             "or remove it",
             field=".jobMemory",

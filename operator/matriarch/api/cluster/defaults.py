@@ -10,7 +10,13 @@ from dataclasses import dataclass
 from typing import Literal
 
 from matriarch.api.backup.schedule import BackupScheduleSpec, Retention
-from matriarch.api.backup.stores import BackupSettings, BackupStore, ClusterStore, EncryptionKeyRef, GcsStore, S3Store
+from matriarch.api.backup.stores import (
+    BackupSettings,
+    BackupStore,
+    ClusterStore,
+    EncryptionKeyRef,
+    source_store,
+)
 from matriarch.api.cluster.replica import SourceArchive
 from matriarch.api.cluster.rules import never_primary
 from matriarch.api.cluster.spec import DatabaseClusterSpec
@@ -23,7 +29,6 @@ RETENTION_DAYS = 30
 """Applies when a schedule sets no retention rule."""
 HISTORY_SUCCESSFUL = 7
 HISTORY_FAILED = 3
-S3_REGION = "us-east-1"
 LONGEST_LOOK = 10_000
 """Cap on the health check timeout, in milliseconds. A lost node uses all of it, and one reconcile has only a minute."""
 
@@ -205,10 +210,8 @@ def _source_archive(asked: SourceArchive | None) -> SourceArchiveDefaults | None
     if asked is None:
         return None
     key = asked.key_secret
-    s3 = S3Store(**dict(asked.s3)) if asked.s3 is not None else None
-    gcs = GcsStore(**dict(asked.gcs)) if asked.gcs is not None else None
     return SourceArchiveDefaults(
-        store=BackupStore(name="source", s3=s3, gcs=gcs, azure=asked.azure),
+        store=source_store(asked),
         folder=asked.cluster.strip("/"),
         key_secret=key.name if key is not None else None,
         key=(key.key if key is not None else None) or "key",

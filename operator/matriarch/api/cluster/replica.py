@@ -7,8 +7,9 @@ from typing import Annotated, ClassVar, Literal
 
 from pydantic import Field
 
-from matriarch.api.backup.stores import AzureStore, EncryptionKeyRef, GcsBucket, S3Bucket
-from matriarch.api.model import Model, ObjectName, Rule
+from matriarch.api.backup.stores import AzureStore, EncryptionKeyRef, GcsBucket, S3Bucket, exactly_one
+from matriarch.api.model import Expected, Model, ObjectName, Rule
+from matriarch.common.store_kinds import BUCKET_KINDS
 
 _TOKEN = r"^mt1[.][-_a-zA-Z0-9]+[.][0-9a-f]{8}$"  # noqa: S105 - a pattern, not a secret
 
@@ -73,20 +74,18 @@ class SourceArchive(Model):
     key_secret: EncryptionKeyRef | None = None
     """The source's encryption key. Required unless the archive is unencrypted."""
 
-    rules: ClassVar[tuple[Rule, ...]] = (
-        Rule(
-            cel="[has(self.s3), has(self.gcs), has(self.azure)].filter(x, x).size() == 1",
-            message="set exactly one of s3, gcs and azure: the source's WAL archive is in a bucket",
-            broken=lambda a: sum(kind is not None for kind in (a.s3, a.gcs, a.azure)) != 1,
-        ),
-    )
+    rules: ClassVar[tuple[Rule, ...]] = (exactly_one(BUCKET_KINDS, ": the source's WAL archive is in a bucket"),)
 
 
 class Source(Model):
     """A server, its WAL archive, or both. With both, the archive supplies WAL that the server cannot."""
 
     host: (
-        Annotated[str, Field(min_length=1, max_length=253, pattern=r"^[a-zA-Z0-9]([-.:a-zA-Z0-9]*[a-zA-Z0-9])?$")]
+        Annotated[
+            str,
+            Field(min_length=1, max_length=253, pattern=r"^[a-zA-Z0-9]([-.:a-zA-Z0-9]*[a-zA-Z0-9])?$"),
+            Expected("must be a host name or an address without a scheme, such as db.example.com"),
+        ]
         | None
     ) = None
     """Host name or address of any PostgreSQL server of the same version, such as `orders-rw.prod.svc` or a remote load

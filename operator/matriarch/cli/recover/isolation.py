@@ -14,6 +14,7 @@ from matriarch.cli.kubernetes.superuser import superuser_session
 from matriarch.cli.recover.context import MANAGER, POLL_SECONDS, Context, done
 from matriarch.cli.recover.diagnose import BEFORE_ISOLATION, REJECT_CLIENTS, client_access
 from matriarch.common.errors import MatriarchError, Unavailable
+from matriarch.common.store_kinds import BUCKET_KINDS
 from matriarch.decide.recover.outcome import StepResult
 from matriarch.decide.recover.steps import RecoveryStep
 from matriarch.kube.client import Object
@@ -45,7 +46,8 @@ def isolation_policy(cluster: Object) -> Object:
     own_pods = {"matchLabels": {names.CLUSTER_LABEL: name}}
     ports = set(_API_PORTS)
     for store in (cluster["spec"].get("backup") or {}).get("stores") or ():
-        endpoint = urlsplit((store.get("s3") or store.get("gcs") or store.get("azure") or {}).get("endpoint") or "")
+        bucket: Object = next(filter(None, map(store.get, BUCKET_KINDS)), {})
+        endpoint = urlsplit(bucket.get("endpoint") or "")
         ports.add(endpoint.port or (80 if endpoint.scheme == "http" else 443))
     dns = [{"port": 53, "protocol": protocol} for protocol in ("UDP", "TCP")]
     return {

@@ -50,10 +50,8 @@ def choose_stores(project: Project, flag: str | None, endpoint: str | None) -> t
 
 def address(spec: StoreSpec) -> str:
     """Return the store as --store takes it."""
-    if bucket := spec.s3 or spec.gcs:
-        return f"{'s3' if spec.s3 else 'gs'}://{bucket.bucket}/{bucket.prefix}".rstrip("/")
-    if spec.azure:
-        return f"azure://{spec.azure.account}/{spec.azure.container}/{spec.azure.prefix}".rstrip("/")
+    if spec.bucket is not None:
+        return spec.bucket.url
     assert spec.local is not None
     return spec.local.path
 
@@ -117,9 +115,8 @@ def _gcs_credentials(project: Project) -> str:
         raise bad_value(message) from None
 
 
-def _bucket_of(spec: StoreSpec) -> tuple[object, ...]:
-    azure = spec.azure
-    return spec.s3 and spec.s3.bucket, spec.gcs and spec.gcs.bucket, azure and (azure.account, azure.container)
+def _bucket_of(spec: StoreSpec) -> tuple[str, str] | None:
+    return None if spec.bucket is None else (spec.bucket.kind, spec.bucket.name)
 
 
 def _with_access(spec: StoreSpec, buckets: Sequence[StoreSpec]) -> StoreSpec:
@@ -127,7 +124,7 @@ def _with_access(spec: StoreSpec, buckets: Sequence[StoreSpec]) -> StoreSpec:
     bucket = next((each for each in buckets if _bucket_of(each) == _bucket_of(spec)), None)
     if bucket and bucket.s3 and (s3 := spec.s3):
         return StoreSpec(s3=replace(bucket.s3, prefix=s3.prefix, as_of=s3.as_of, encryption=s3.encryption))
-    inside = spec.gcs or spec.azure
+    inside = spec.bucket
     return bucket.below(inside.prefix) if bucket and inside else spec
 
 
@@ -153,8 +150,8 @@ def read_keys(project: Project, files: Sequence[Path], *, required: bool = True)
 
 def replaced_by(spec: StoreSpec, project: Project) -> list[str]:
     """Return the settings of stores that have no effect if --store is `spec`."""
-    buckets = zip(BUCKET_PREFIXES, (spec.s3, spec.gcs, spec.azure), strict=True)
-    used = tuple(prefix for prefix, bucket in buckets if bucket and bucket.credentials)
+    bucket = spec.bucket
+    used = (f"BACKUP_{bucket.kind.upper()}_",) if bucket and bucket.credentials else ()
     return [name for name in project.names(STORE_PREFIXES) if not name.startswith(used)]
 
 

@@ -11,10 +11,10 @@ import binascii
 from dataclasses import dataclass, replace
 
 from matriarch.api.backup.spec import Backup
-from matriarch.api.backup.stores import AzureStore, BackupStore, EncryptionKeyRef, LocalStore, S3Store
-from matriarch.api.cluster.defaults import S3_REGION
+from matriarch.api.backup.stores import BackupStore, EncryptionKeyRef, LocalStore
 from matriarch.api.cluster.spec import DatabaseCluster
 from matriarch.common.errors import MatriarchError
+from matriarch.common.store_kinds import BUCKET_KINDS
 from matriarch.decide.jobs import JobDependency, check_dependencies
 from matriarch.decide.objects import labels_of, without_none
 from matriarch.kube.client import Kube, Object
@@ -91,83 +91,30 @@ def claim_name(place: StoreLocation) -> str:
 
 def spec(place: StoreLocation) -> repository_spec.StoreSpec:
     """Return the store settings for a Job's payload."""
-    return _whole(place).below(place.folder)
+    settings = place.store.bucket or repository_spec.LocalStore(path=LOCAL_PATH)
+    if isinstance(settings, repository_spec.S3Store):
+        settings = replace(settings, as_of=place.as_of)
+    return repository_spec.StoreSpec.of(settings).below(place.folder)
 
 
 def restore_source(place: StoreLocation, method: str | None, backup_id: str | None) -> Object:
     """Return the `source` of a Restore that reads from this location."""
-    bucket = place.store.model_dump(by_alias=True, exclude_none=True, include={"s3", "gcs", "azure"})
+    bucket = place.store.model_dump(by_alias=True, exclude_none=True, include=set(BUCKET_KINDS))
     key = place.key.model_dump(by_alias=True, exclude_none=True) if place.key else None
     fields = {"cluster": place.folder, "method": method, "backupId": backup_id, "keySecret": key, "asOf": place.as_of}
     return {"store": (bucket or {"local": {"claimName": claim_name(place)}}) | without_none(fields)}
 
 
-def _whole(place: StoreLocation) -> repository_spec.StoreSpec:
-    """Return the settings for the store's root, which contains the folders of all clusters."""
-    if place.store.s3 is not None:
-        s3 = place.store.s3
-        return repository_spec.StoreSpec(
-            s3=repository_spec.S3Store(
-                bucket=s3.bucket,
-                prefix=s3.prefix or "",
-                region=s3.region or S3_REGION,
-                endpoint=s3.endpoint,
-                path_style=s3.force_path_style,
-                lock=_lock(s3),
-                as_of=place.as_of,
-                encryption=_server_side_encryption(s3),
-            )
-        )
-    if (gcs := place.store.gcs) is not None:
-        return repository_spec.StoreSpec(
-            gcs=repository_spec.GcsStore(
-                bucket=gcs.bucket,
-                prefix=gcs.prefix or "",
-                project=gcs.project_id,
-                endpoint=gcs.endpoint,
-            )
-        )
-    if (azure := place.store.azure) is not None:
-        return repository_spec.StoreSpec(
-            azure=repository_spec.AzureStore(
-                account=azure.account, container=azure.container, prefix=azure.prefix or "", endpoint=azure.endpoint
-            )
-        )
-    return repository_spec.StoreSpec(local=repository_spec.LocalStore(path=LOCAL_PATH))
-
-
-def _prefix(of_store: str | None, folder: str) -> str:
-    return "/".join(part for part in ((of_store or "").strip("/"), folder) if part)
-
-
 def address(place: StoreLocation) -> str:
     """Return a string that uniquely identifies the location by its bucket or claim and its folder."""
-    for scheme, bucket in (("s3", place.store.s3), ("gs", place.store.gcs), ("azure", place.store.azure)):
-        if bucket is not None:
-            name = f"{bucket.account}/{bucket.container}" if isinstance(bucket, AzureStore) else bucket.bucket
-            where = f"{scheme}://{_prefix(name, _prefix(bucket.prefix, place.folder))}"
-            return where + (f" at {bucket.endpoint.rstrip('/')}" if bucket.endpoint else "")
+    if (bucket := spec(place).bucket) is not None:
+        return bucket.url + (f" at {bucket.endpoint.rstrip('/')}" if bucket.endpoint else "")
     return f"{claim_name(place)}:/{place.folder}"
 
 
 def key_names(place: StoreLocation) -> tuple[str, ...]:
     """Return the names of the files in a Job's key folder."""
     return (KEY_FILE,) if place.key is not None else ()
-
-
-def _server_side_encryption(s3: S3Store) -> repository_spec.ServerSideEncryption | None:
-    if (wanted := s3.server_side_encryption) is None:
-        return None
-    return repository_spec.ServerSideEncryption(algorithm=wanted.algorithm or "aws:kms", kms_key_id=wanted.kms_key_id)
-
-
-def _lock(s3: S3Store) -> repository_spec.ObjectLock | None:
-    asked = s3.object_lock
-    if asked is None:
-        return None
-    return repository_spec.ObjectLock(
-        mode="GOVERNANCE" if asked.mode == "Governance" else "COMPLIANCE", days=asked.days
-    )
 
 
 def lock_advice(store: BackupStore, days: int, what: str) -> str:
@@ -184,6 +131,15 @@ def lock_advice(store: BackupStore, days: int, what: str) -> str:
 def store_files(place: StoreLocation, *, deleting: bool = False) -> tuple[SecretFiles, ...]:
     """Return the store's credential files for a Job to mount. `deleting` selects those for a Job that deletes."""
     return files_of(place.store, deleting=deleting)
+
+
+async def match_spelling(kube: Kube, namespace: str, mounts: tuple[SecretFiles, ...]) -> tuple[SecretFiles, ...]:
+    """Return the mounts with their keys spelled as in the Secrets. The file names stay, so any image can read them."""
+    matched = []
+    for files in mounts:
+        secret = await kube.get("Secret", namespace, files.secret) if files.alternatives else None
+        matched.append(files.spelled_as(_entries(secret)))
+    return tuple(matched)
 
 
 def deletes_apart(place: StoreLocation) -> bool:
@@ -208,7 +164,8 @@ async def needs(
     for files in store_files(place, deleting=deleting):
         there = await kube.get("Secret", namespace, files.secret)
         what = "CA" if "ca.crt" in files.files.values() else "credentials"
-        need = _secret(files.secret, f"the {what} of store {name}", tuple(files.files), there)
+        keys = tuple(files.spelled_as(_entries(there)).files)
+        need = _secret(files.secret, f"the {what} of store {name}", keys, there)
         if what == "credentials" and _is_a_clusters(there):
             need = replace(
                 need, problem=f"Secret {files.secret} belongs to a cluster: use a Secret that holds only {need.holds}."
@@ -294,8 +251,13 @@ def _is_a_clusters(secret: Object | None) -> bool:
     return bool(labels.get(names.CLUSTER_LABEL) or labels.get(names.BACKUP_OF_LABEL))
 
 
+def _entries(secret: Object | None) -> frozenset[str]:
+    """Return the keys that have a value."""
+    return frozenset(key for key, value in ((secret or {}).get("data") or {}).items() if value)
+
+
 def _secret(name: str, holds: str, keys: tuple[str, ...], there: Object | None) -> JobDependency:
-    entries = None if there is None else frozenset(key for key, value in (there.get("data") or {}).items() if value)
+    entries = None if there is None else _entries(there)
     return JobDependency(kind="Secret", name=name, holds=holds, keys=keys, found=entries)
 
 

@@ -16,6 +16,7 @@ from dataclasses import replace
 from datetime import datetime
 
 from matriarch.common.errors import Refused
+from matriarch.controller.backup.store import match_spelling
 from matriarch.controller.env import Env
 from matriarch.controller.jobs.admission import pod_refusal, require_admissible_pod
 from matriarch.controller.jobs.status import ABSENT, JobStatus, job_status
@@ -24,6 +25,7 @@ from matriarch.kube.client import Object
 from matriarch.kube.errors import Conflict, Forbidden, Invalid, NotFound
 from matriarch.resources import names
 from matriarch.resources.jobs.job import FINISHED_KEPT, JobTemplate, job
+from matriarch.resources.store_secrets import projected_volume, secrets_in
 
 log = logging.getLogger(__name__)
 
@@ -47,6 +49,7 @@ async def create_job(env: Env, template: JobTemplate, build: Callable[[JobTempla
 async def create_if_absent(env: Env, manifest: Object) -> bool:
     """Create an object. Return False if the name is taken: the next reconcile sees whether that object is ours."""
     if manifest["kind"] == "Job":
+        await _match_store_keys(env, manifest)
         await require_admissible_pod(env, manifest)
     try:
         await env.kube.create(manifest)
@@ -55,6 +58,14 @@ async def create_if_absent(env: Env, manifest: Object) -> bool:
             raise
         return False
     return True
+
+
+async def _match_store_keys(env: Env, manifest: Object) -> None:
+    """Change a Job to mount its store's keys as the Secret spells them."""
+    for volume in manifest["spec"]["template"]["spec"].get("volumes", ()):
+        if volume["name"] == "store" and "projected" in volume:
+            secrets = await match_spelling(env.kube, manifest["metadata"]["namespace"], secrets_in(volume))
+            volume.update(projected_volume("store", secrets))
 
 
 async def _is_our_account(env: Env, namespace: str, name: str) -> bool:

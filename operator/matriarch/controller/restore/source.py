@@ -7,7 +7,7 @@ from dataclasses import dataclass, replace
 from datetime import datetime, timedelta
 
 from matriarch.api.backup.spec import Backup
-from matriarch.api.backup.stores import BackupStore
+from matriarch.api.backup.stores import BackupStore, source_store
 from matriarch.api.cluster.defaults import fill
 from matriarch.api.cluster.spec import DatabaseCluster
 from matriarch.api.restore import RecoveryTarget, Restore
@@ -83,7 +83,7 @@ async def source_of(restore: Restore, env: Env) -> RestoreSourceState:
     live = await env.kube.get("DatabaseCluster", namespace, member) if member else None
     cluster = DatabaseCluster.model_validate(live) if live is not None else None
     place = StoreLocation(
-        store=BackupStore(name="source", s3=store.s3, gcs=store.gcs, azure=store.azure, local=store.local),
+        store=source_store(store),
         folder=folder,
         key=store.key_secret if store.method != "litestream" else None,
         cluster=restore.spec.target.cluster,

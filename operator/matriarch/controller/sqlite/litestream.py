@@ -67,7 +67,7 @@ async def gather_shipping(
     sidecar = SidecarSettings(
         litestream_image=env.settings.litestream_image,
         spec=json.dumps(encode(spec), sort_keys=True),
-        store_files=store.store_files(place),
+        store_files=await store.match_spelling(env.kube, b.namespace, store.store_files(place)),
         claim=store.claim(place),
     )
     return ShippingView(

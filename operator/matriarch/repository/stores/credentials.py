@@ -5,8 +5,15 @@ In a Pod, `credentials` is the folder of a mounted Secret. The command line hold
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass
 from pathlib import Path
+
+from matriarch.common.errors import Refused
+from matriarch.common.reasons import Reason
+
+ALTERNATIVE = ".alternative"
+"""The suffix of a file that holds the same entry under its other name in the Secret, such as AWS_ACCESS_KEY_ID."""
 
 _held: dict[str, Mapping[str, str]] = {}
 
@@ -21,7 +28,35 @@ def in_memory(files: Mapping[str, str]) -> str:
 def read_secret(credentials: str, name: str) -> str | None:
     if credentials in _held:
         return _held[credentials].get(name)
+    if not credentials:
+        return None
+    usual = _read(Path(credentials, name))
+    return usual or _read(Path(credentials, name + ALTERNATIVE)) or usual
+
+
+def _read(file: Path) -> str | None:
     try:
-        return (Path(credentials) / name).read_text(errors="replace") if credentials else None
+        return file.read_text(errors="replace")
     except (FileNotFoundError, NotADirectoryError):
         return None
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class SecretEntry:
+    """A file that an optional mount should provide, from one of `keys` in a Secret."""
+
+    file: str
+    secret: str
+    keys: tuple[str, ...]
+
+
+def require_entries(credentials: str, entries: Iterable[SecretEntry]) -> None:
+    """Raise Refused (CredentialsMissing) if a file is absent. The client would use the cloud identity instead."""
+    missing = [entry for entry in entries if not read_secret(credentials, entry.file)]
+    if missing:
+        keys = " and no ".join(" or ".join(entry.keys) for entry in missing)
+        raise Refused(
+            f"Secret {missing[0].secret} does not exist, or has no {keys}. Add what is missing, or name other keys in "
+            "the store's credentials.",
+            reason=Reason.CREDENTIALS_MISSING,
+        )

@@ -14,10 +14,10 @@ from typing import ClassVar, Generic, TypeVar
 from matriarch.common.backoff import backoffs
 from matriarch.common.cancellation import StopFlag
 from matriarch.common.errors import MatriarchError, Unavailable
-from matriarch.repository.spec import AzureStore, GcsStore, S3Store
+from matriarch.common.store_kinds import Bucket
 
 T = TypeVar("T")
-Spec = TypeVar("Spec", bound=S3Store | GcsStore | AzureStore)
+Spec = TypeVar("Spec", bound=Bucket)
 Client = TypeVar("Client")
 
 OUTAGE = 180.0  # seconds that a store may be unavailable before an operation fails

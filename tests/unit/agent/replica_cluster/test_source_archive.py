@@ -15,7 +15,7 @@ from unittest.mock import AsyncMock
 import pytest
 
 from matriarch.agent.clock import boottime
-from matriarch.agent.config import ArchiveSettings, ClusterConfig, Environment
+from matriarch.agent.config import ClusterConfig, Environment
 from matriarch.agent.postgres.facts import CloneProgress, ServerStatus
 from matriarch.agent.replica_cluster.source_archive import SourceArchive
 from matriarch.agent.replica_cluster.source_follower import GONE_AFTER, SourceFollower
@@ -36,6 +36,7 @@ from matriarch.decide.verdict import Readiness
 from matriarch.postgres.config.settings import StreamSettings, parse_stream, render_stream
 from matriarch.postgres.source_conninfo import receiver_conninfo
 from matriarch.postgres.timeline import Switch, WalPosition
+from matriarch.repository.spec import S3Store
 from matriarch.resources.blueprint import Blueprint
 from matriarch.resources.config import KEY, config
 from matriarch.resources.pod import pod, pod_hash
@@ -72,10 +73,9 @@ def test_source_with_only_an_archive() -> None:
     b = blueprint(replica=ARCHIVE_ONLY)
     replica = agent_config(b).replica
     assert replica is not None
-    assert replica.archive == ArchiveSettings(
-        bucket="backups", prefix="prod/orders-7412345678901234567", region="us-east-1", endpoint=None, path_style=None,
-        keys=("backup-key",), max_rate=None,
-    )  # fmt: skip
+    archive = replica.archive
+    assert archive.bucket == S3Store(bucket="backups", prefix="prod/orders-7412345678901234567", region="us-east-1")
+    assert (archive.keys, archive.max_rate) == (("backup-key",), None)
     assert replica.host == ""
     assert receiver_conninfo(replica.upstream(ENVIRONMENT)) == "", "there is no server to stream from"
     found = volumes(b)

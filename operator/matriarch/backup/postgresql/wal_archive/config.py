@@ -8,6 +8,7 @@ from typing import Literal
 
 from matriarch.common.jsonclass import decode, encode
 from matriarch.repository.spec import ClusterIdentity, StoreSpec
+from matriarch.repository.stores.credentials import SecretEntry
 
 ENVIRONMENT = "MATRIARCH_ARCHIVE"
 SOCKET = "/run/matriarch/archive.sock"
@@ -29,6 +30,7 @@ class ArchiveConfig:
     pgdata: str
     # Files in `key_folder`. The first encrypts and all can decrypt. Empty means unencrypted.
     keys: tuple[str, ...] = ()
+    credentials: tuple[SecretEntry, ...] = ()  # The files that the store's Secret must provide.
     key_folder: str = KEY_FOLDER
     own_folder: bool = False  # Append <namespace>/<cluster>-<system identifier> to the store's prefix.
     socket: str = SOCKET

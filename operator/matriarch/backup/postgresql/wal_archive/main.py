@@ -36,6 +36,7 @@ from matriarch.common.throttle import Throttle
 from matriarch.repository.crypto.keys import Kek
 from matriarch.repository.spec import StoreSpec
 from matriarch.repository.stores.base import Store
+from matriarch.repository.stores.credentials import require_entries
 from matriarch.repository.stores.factory import open_store
 
 log = logging.getLogger("matriarch.archive")
@@ -71,6 +72,8 @@ def open_wal_repository(
             "give the archive's store its own key, or the private key.",
             reason=StoreReason.BAD_KEY,
         )
+    if (bucket := config.store.bucket) is not None:
+        require_entries(bucket.credentials, config.credentials)
     outage = _FOLLOWED_OUTAGE if config.mode == "follow" else _STORE_OUTAGE
     store = open_store(_with_folder(config, system), stop, outage=outage, connections=config.parallel + 2)
     store.check()
@@ -132,7 +135,7 @@ async def amain(config: ArchiveConfig, keys: tuple[Kek, ...] | None = None) -> N
     ended = asyncio.Event()
     for number in (signal.SIGTERM, signal.SIGINT):
         asyncio.get_running_loop().add_signal_handler(number, ended.set)
-    bucket = config.store.s3 or config.store.gcs or config.store.azure
+    bucket = config.store.bucket
     watch = ContinuityWatch(folder, bucket.endpoint if bucket is not None else None)
     archiver = None
     if config.mode == "archive":

@@ -95,7 +95,7 @@ def environment(store: StoreSpec) -> dict[str, str]:
 
 def credential_files(store: StoreSpec) -> list[Path]:
     """Return the mounted files that Litestream's access to the store depends on."""
-    bucket = store.s3 or store.gcs
+    bucket = store.bucket
     return sorted(_mounted_files(bucket.credentials).values()) if bucket else []
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass, replace
 
 from matriarch.api.backup.spec import Backup
-from matriarch.api.backup.stores import BackupStore
+from matriarch.api.backup.stores import source_store
 from matriarch.api.cluster.spec import DatabaseCluster
 from matriarch.api.restore import Restore
 from matriarch.common.errors import Refused
@@ -59,7 +59,7 @@ async def parent_store(restore: Restore, backup: Object | None, env: Env) -> Par
             raise Refused(message, reason="UnsupportedByMode")
         namespace, _, parent = given.parent.rpartition("/")
         place: StoreLocation | None = StoreLocation(
-            store=BackupStore(name="source", s3=given.s3, gcs=given.gcs, azure=given.azure, local=given.local),
+            store=source_store(given),
             folder=(given.cluster or "").strip("/"),
             key=given.key_secret,
             cluster=parent,
