@@ -93,8 +93,10 @@ spec:
                     start:
                       description: Local time at which the window opens, in quotes. Defaults to `"02:00"`.
                       maxLength: 5
-                      pattern: ^([01]?[0-9]|2[0-3]):[0-5][0-9]$
                       type: string
+                      x-kubernetes-validations:
+                        - message: must be a time of day from 00:00 to 23:59, such as 02:30
+                          rule: self.matches(r'^([01]?[0-9]|2[0-3]):[0-5][0-9]$')
                     hours:
                       description: How long it stays open. Defaults to 3.
                       maximum: 24

@@ -260,6 +260,11 @@ spec:
                           maxProperties: 16
                           type: object
                           additionalProperties:
+                            allOf:
+                              - anyOf:
+                                  - enum:
+                                      - a quantity such as 500m, 2 or 4Gi; quote a fraction, as in '0.5'
+                                  - multipleOf: 1
                             maxLength: 32
                             x-kubernetes-int-or-string: true
                         limits:
@@ -267,6 +272,11 @@ spec:
                           maxProperties: 16
                           type: object
                           additionalProperties:
+                            allOf:
+                              - anyOf:
+                                  - enum:
+                                      - a quantity such as 500m, 2 or 4Gi; quote a fraction, as in '0.5'
+                                  - multipleOf: 1
                             maxLength: 32
                             x-kubernetes-int-or-string: true
                     storage:
@@ -277,8 +287,10 @@ spec:
                           description: Defaults to 2 times a physical or 4 times a logical backup, plus 2Gi for WAL.
                           maxLength: 32
                           minLength: 1
-                          pattern: ^(\d+(\.\d+)?|\.\d+)([eE][-+]?\d{1,2}|m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$
                           type: string
+                          x-kubernetes-validations:
+                            - message: must be a size such as 10Gi or 500Mi, without a space or a final B
+                              rule: self.matches(r'^(\d+(\.\d+)?|\.\d+)([eE][-+]?\d{1,2}|m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$')
                         storageClassName:
                           description: StorageClass of the volume created for each drill. If unset, an emptyDir is used.
                           maxLength: 253

@@ -101,7 +101,8 @@ spec:
                 - fieldPath: .maxRate
                   message: 'maxRate is in bytes per second and must be at least 1Mi, such as 20Mi: at a lower rate, one GiB
                     takes over 15 minutes'
-                  rule: '!has(self.maxRate) || quantity(self.maxRate).compareTo(quantity(''1Mi'')) >= 0'
+                  rule: '!has(self.maxRate) || !self.maxRate.matches(r''^(\d+(\.\d+)?|\.\d+)([eE][-+]?\d{1,2}|m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$'')
+                    || quantity(self.maxRate).compareTo(quantity(''1Mi'')) >= 0'
               properties:
                 cluster:
                   description: The DatabaseCluster, in the same namespace.
@@ -152,8 +153,10 @@ spec:
                   description: Read limit in uncompressed bytes per second, such as `20Mi`. Unlimited by default.
                   maxLength: 32
                   minLength: 1
-                  pattern: ^(\d+(\.\d+)?|\.\d+)([eE][-+]?\d{1,2}|m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$
                   type: string
+                  x-kubernetes-validations:
+                    - message: must be a size such as 10Gi or 500Mi, without a space or a final B
+                      rule: self.matches(r'^(\d+(\.\d+)?|\.\d+)([eE][-+]?\d{1,2}|m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$')
             status:
               description: Observed state of the backup.
               type: object
@@ -242,13 +245,18 @@ spec:
                           description: An existing bucket.
                           maxLength: 63
                           minLength: 3
-                          pattern: ^[a-z0-9][-.a-z0-9]*[a-z0-9]$
                           type: string
+                          x-kubernetes-validations:
+                            - message: 'must be a name in lower case, such as acme-backups, and not a URL: put a path in prefix'
+                              rule: self.matches(r'^[a-z0-9][-.a-z0-9]*[a-z0-9]$')
                         prefix:
                           description: Key prefix. Each cluster has its own folder under it.
                           maxLength: 256
-                          pattern: ^[-_.=a-zA-Z0-9/]*$
                           type: string
+                          x-kubernetes-validations:
+                            - message: must be a folder such as databases/prod, with only letters, digits and the characters
+                                -_.=/
+                              rule: self.matches(r'^[-_.=a-zA-Z0-9/]*$')
                         region:
                           description: Defaults to `us-east-1`.
                           maxLength: 64
@@ -257,8 +265,10 @@ spec:
                         endpoint:
                           description: Server URL. Defaults to Amazon S3.
                           maxLength: 512
-                          pattern: ^https?://[^/?#\s]+/?$
                           type: string
+                          x-kubernetes-validations:
+                            - message: must be a URL with a scheme and without a bucket or path, such as https://storage.example.com:9000
+                              rule: self.matches(r'^https?://[^/?#\s]+/?$')
                         forcePathStyle:
                           description: Uses path-style addressing. Defaults to true only if `endpoint` is set.
                           type: boolean
@@ -275,13 +285,13 @@ spec:
                               pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
                               type: string
                             accessKeyIdKey:
-                              description: Key in the Secret. Defaults to `ACCESS_KEY_ID`.
+                              description: Key in the Secret. Defaults to `ACCESS_KEY_ID`, or else `AWS_ACCESS_KEY_ID`.
                               maxLength: 253
                               minLength: 1
                               pattern: ^[-._a-zA-Z0-9]+$
                               type: string
                             secretAccessKeyKey:
-                              description: Key in the Secret. Defaults to `SECRET_ACCESS_KEY`.
+                              description: Key in the Secret. Defaults to `SECRET_ACCESS_KEY`, or else `AWS_SECRET_ACCESS_KEY`.
                               maxLength: 253
                               minLength: 1
                               pattern: ^[-._a-zA-Z0-9]+$
@@ -317,13 +327,13 @@ spec:
                               pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
                               type: string
                             accessKeyIdKey:
-                              description: Key in the Secret. Defaults to `ACCESS_KEY_ID`.
+                              description: Key in the Secret. Defaults to `ACCESS_KEY_ID`, or else `AWS_ACCESS_KEY_ID`.
                               maxLength: 253
                               minLength: 1
                               pattern: ^[-._a-zA-Z0-9]+$
                               type: string
                             secretAccessKeyKey:
-                              description: Key in the Secret. Defaults to `SECRET_ACCESS_KEY`.
+                              description: Key in the Secret. Defaults to `SECRET_ACCESS_KEY`, or else `AWS_SECRET_ACCESS_KEY`.
                               maxLength: 253
                               minLength: 1
                               pattern: ^[-._a-zA-Z0-9]+$
@@ -384,18 +394,25 @@ spec:
                           description: An existing bucket.
                           maxLength: 222
                           minLength: 3
-                          pattern: ^[a-z0-9][-_.a-z0-9]*[a-z0-9]$
                           type: string
+                          x-kubernetes-validations:
+                            - message: 'must be a name in lower case, such as acme-backups, and not a URL: put a path in prefix'
+                              rule: self.matches(r'^[a-z0-9][-_.a-z0-9]*[a-z0-9]$')
                         prefix:
                           description: Key prefix. Each cluster has its own folder under it.
                           maxLength: 256
-                          pattern: ^[-_.=a-zA-Z0-9/]*$
                           type: string
+                          x-kubernetes-validations:
+                            - message: must be a folder such as databases/prod, with only letters, digits and the characters
+                                -_.=/
+                              rule: self.matches(r'^[-_.=a-zA-Z0-9/]*$')
                         endpoint:
                           description: Server URL. Defaults to Google's. Credentials are sent only over TLS.
                           maxLength: 512
-                          pattern: ^https?://[^/?#\s]+/?$
                           type: string
+                          x-kubernetes-validations:
+                            - message: must be a URL with a scheme and without a bucket or path, such as https://storage.example.com:9000
+                              rule: self.matches(r'^https?://[^/?#\s]+/?$')
                         credentials:
                           description: Defaults to the Pod's workload identity or the node's identity.
                           required:
@@ -448,24 +465,33 @@ spec:
                           description: The storage account.
                           maxLength: 24
                           minLength: 3
-                          pattern: ^[a-z0-9]+$
                           type: string
+                          x-kubernetes-validations:
+                            - message: must be the account's name in lower-case letters and digits, such as acmebackups
+                              rule: self.matches(r'^[a-z0-9]+$')
                         container:
                           description: An existing container.
                           maxLength: 63
                           minLength: 3
-                          pattern: ^[a-z0-9](-?[a-z0-9])+$
                           type: string
+                          x-kubernetes-validations:
+                            - message: 'must be a name in lower case, such as acme-backups, and not a URL: put a path in prefix'
+                              rule: self.matches(r'^[a-z0-9](-?[a-z0-9])+$')
                         prefix:
                           description: Name prefix. Each cluster has its own folder under it.
                           maxLength: 256
-                          pattern: ^[-_.=a-zA-Z0-9/]*$
                           type: string
+                          x-kubernetes-validations:
+                            - message: must be a folder such as databases/prod, with only letters, digits and the characters
+                                -_.=/
+                              rule: self.matches(r'^[-_.=a-zA-Z0-9/]*$')
                         endpoint:
                           description: The account's URL. Defaults to `https://<account>.blob.core.windows.net`.
                           maxLength: 512
-                          pattern: ^https?://[-.:\[\]a-zA-Z0-9]+(/[a-z0-9]+)?/?$
                           type: string
+                          x-kubernetes-validations:
+                            - message: must be the account's URL without a query, such as https://acmebackups.blob.core.windows.net
+                              rule: self.matches(r'^https?://[-.:\[\]a-zA-Z0-9]+(/[a-z0-9]+)?/?$')
                         credentials:
                           description: Defaults to the Pod's AKS workload identity.
                           required:
@@ -521,8 +547,10 @@ spec:
                           description: Size of the PVC to create.
                           maxLength: 32
                           minLength: 1
-                          pattern: ^(\d+(\.\d+)?|\.\d+)([eE][-+]?\d{1,2}|m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$
                           type: string
+                          x-kubernetes-validations:
+                            - message: must be a size such as 10Gi or 500Mi, without a space or a final B
+                              rule: self.matches(r'^(\d+(\.\d+)?|\.\d+)([eE][-+]?\d{1,2}|m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$')
                         storageClassName:
                           description: StorageClass of the new PVC. Defaults to the default class.
                           maxLength: 253

@@ -112,7 +112,8 @@ spec:
                 - fieldPath: .maxRate
                   message: 'maxRate is in bytes per second and must be at least 1Mi, such as 20Mi: at a lower rate, one GiB
                     takes over 15 minutes'
-                  rule: '!has(self.maxRate) || quantity(self.maxRate).compareTo(quantity(''1Mi'')) >= 0'
+                  rule: '!has(self.maxRate) || !self.maxRate.matches(r''^(\d+(\.\d+)?|\.\d+)([eE][-+]?\d{1,2}|m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$'')
+                    || quantity(self.maxRate).compareTo(quantity(''1Mi'')) >= 0'
               properties:
                 cluster:
                   description: The DatabaseCluster, in the same namespace.
@@ -182,8 +183,10 @@ spec:
                     their own limit.
                   maxLength: 32
                   minLength: 1
-                  pattern: ^(\d+(\.\d+)?|\.\d+)([eE][-+]?\d{1,2}|m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$
                   type: string
+                  x-kubernetes-validations:
+                    - message: must be a size such as 10Gi or 500Mi, without a space or a final B
+                      rule: self.matches(r'^(\d+(\.\d+)?|\.\d+)([eE][-+]?\d{1,2}|m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$')
                 retention:
                   description: Retention policy. Defaults to 30 days.
                   type: object
@@ -282,7 +285,8 @@ spec:
                     - fieldPath: .maxRate
                       message: 'maxRate is in bytes per second and must be at least 1Mi, such as 20Mi: at a lower rate, one
                         GiB takes over 15 minutes'
-                      rule: '!has(self.maxRate) || quantity(self.maxRate).compareTo(quantity(''1Mi'')) >= 0'
+                      rule: '!has(self.maxRate) || !self.maxRate.matches(r''^(\d+(\.\d+)?|\.\d+)([eE][-+]?\d{1,2}|m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$'')
+                        || quantity(self.maxRate).compareTo(quantity(''1Mi'')) >= 0'
                   properties:
                     cron:
                       description: Cron expression in the schedule's time zone, such as `0 5 * * 0` (Sundays, 05:00).
@@ -346,8 +350,10 @@ spec:
                       description: As in a Restore. Unlimited by default. Throttling counts toward `rtoSeconds` and `timeoutSeconds`.
                       maxLength: 32
                       minLength: 1
-                      pattern: ^(\d+(\.\d+)?|\.\d+)([eE][-+]?\d{1,2}|m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$
                       type: string
+                      x-kubernetes-validations:
+                        - message: must be a size such as 10Gi or 500Mi, without a space or a final B
+                          rule: self.matches(r'^(\d+(\.\d+)?|\.\d+)([eE][-+]?\d{1,2}|m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$')
                     resources:
                       description: Compute resources of the drill's container.
                       type: object
@@ -357,6 +363,11 @@ spec:
                           maxProperties: 16
                           type: object
                           additionalProperties:
+                            allOf:
+                              - anyOf:
+                                  - enum:
+                                      - a quantity such as 500m, 2 or 4Gi; quote a fraction, as in '0.5'
+                                  - multipleOf: 1
                             maxLength: 32
                             x-kubernetes-int-or-string: true
                         limits:
@@ -364,6 +375,11 @@ spec:
                           maxProperties: 16
                           type: object
                           additionalProperties:
+                            allOf:
+                              - anyOf:
+                                  - enum:
+                                      - a quantity such as 500m, 2 or 4Gi; quote a fraction, as in '0.5'
+                                  - multipleOf: 1
                             maxLength: 32
                             x-kubernetes-int-or-string: true
                     storage:
@@ -374,8 +390,10 @@ spec:
                           description: Defaults to 2 times a physical or 4 times a logical backup, plus 2Gi for WAL.
                           maxLength: 32
                           minLength: 1
-                          pattern: ^(\d+(\.\d+)?|\.\d+)([eE][-+]?\d{1,2}|m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$
                           type: string
+                          x-kubernetes-validations:
+                            - message: must be a size such as 10Gi or 500Mi, without a space or a final B
+                              rule: self.matches(r'^(\d+(\.\d+)?|\.\d+)([eE][-+]?\d{1,2}|m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$')
                         storageClassName:
                           description: StorageClass of the volume created for each drill. If unset, an emptyDir is used.
                           maxLength: 253

@@ -741,13 +741,17 @@ spec:
                       description: How long a running primary may make no progress. Defaults to `15s`, and doubles after each
                         recent stall.
                       maxLength: 16
-                      pattern: ^([0-9]{1,7}ms|([0-9]{1,4}(\.[0-9]{1,3})?[smh]){1,3})$
                       type: string
+                      x-kubernetes-validations:
+                        - message: must be a duration with a unit, such as 500ms, 10s or 1m30s
+                          rule: self.matches(r'^([0-9]{1,7}ms|([0-9]{1,4}(\.[0-9]{1,3})?[smh]){1,3})$')
                     silenceTimeout:
                       description: How long the primary's node may be unreachable. Defaults to `2s`.
                       maxLength: 16
-                      pattern: ^([0-9]{1,7}ms|([0-9]{1,4}(\.[0-9]{1,3})?[smh]){1,3})$
                       type: string
+                      x-kubernetes-validations:
+                        - message: must be a duration with a unit, such as 500ms, 10s or 1m30s
+                          rule: self.matches(r'^([0-9]{1,7}ms|([0-9]{1,4}(\.[0-9]{1,3})?[smh]){1,3})$')
                 replica:
                   description: Replica cluster settings, for following another site.
                   required:
@@ -790,8 +794,10 @@ spec:
                             or a remote load balancer. If unset, only the archive is followed.
                           maxLength: 253
                           minLength: 1
-                          pattern: ^[a-zA-Z0-9]([-.:a-zA-Z0-9]*[a-zA-Z0-9])?$
                           type: string
+                          x-kubernetes-validations:
+                            - message: must be a host name or an address without a scheme, such as db.example.com
+                              rule: self.matches(r'^[a-zA-Z0-9]([-.:a-zA-Z0-9]*[a-zA-Z0-9])?$')
                         port:
                           description: Defaults to 5432.
                           maximum: 65535
@@ -842,13 +848,19 @@ spec:
                                   description: An existing bucket.
                                   maxLength: 63
                                   minLength: 3
-                                  pattern: ^[a-z0-9][-.a-z0-9]*[a-z0-9]$
                                   type: string
+                                  x-kubernetes-validations:
+                                    - message: 'must be a name in lower case, such as acme-backups, and not a URL: put a path
+                                        in prefix'
+                                      rule: self.matches(r'^[a-z0-9][-.a-z0-9]*[a-z0-9]$')
                                 prefix:
                                   description: Key prefix. Each cluster has its own folder under it.
                                   maxLength: 256
-                                  pattern: ^[-_.=a-zA-Z0-9/]*$
                                   type: string
+                                  x-kubernetes-validations:
+                                    - message: must be a folder such as databases/prod, with only letters, digits and the
+                                        characters -_.=/
+                                      rule: self.matches(r'^[-_.=a-zA-Z0-9/]*$')
                                 region:
                                   description: Defaults to `us-east-1`.
                                   maxLength: 64
@@ -857,8 +869,10 @@ spec:
                                 endpoint:
                                   description: Server URL. Defaults to Amazon S3.
                                   maxLength: 512
-                                  pattern: ^https?://[^/?#\s]+/?$
                                   type: string
+                                  x-kubernetes-validations:
+                                    - message: must be a URL with a scheme and without a bucket or path, such as https://storage.example.com:9000
+                                      rule: self.matches(r'^https?://[^/?#\s]+/?$')
                                 forcePathStyle:
                                   description: Uses path-style addressing. Defaults to true only if `endpoint` is set.
                                   type: boolean
@@ -875,13 +889,13 @@ spec:
                                       pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
                                       type: string
                                     accessKeyIdKey:
-                                      description: Key in the Secret. Defaults to `ACCESS_KEY_ID`.
+                                      description: Key in the Secret. Defaults to `ACCESS_KEY_ID`, or else `AWS_ACCESS_KEY_ID`.
                                       maxLength: 253
                                       minLength: 1
                                       pattern: ^[-._a-zA-Z0-9]+$
                                       type: string
                                     secretAccessKeyKey:
-                                      description: Key in the Secret. Defaults to `SECRET_ACCESS_KEY`.
+                                      description: Key in the Secret. Defaults to `SECRET_ACCESS_KEY`, or else `AWS_SECRET_ACCESS_KEY`.
                                       maxLength: 253
                                       minLength: 1
                                       pattern: ^[-._a-zA-Z0-9]+$
@@ -921,18 +935,26 @@ spec:
                                   description: An existing bucket.
                                   maxLength: 222
                                   minLength: 3
-                                  pattern: ^[a-z0-9][-_.a-z0-9]*[a-z0-9]$
                                   type: string
+                                  x-kubernetes-validations:
+                                    - message: 'must be a name in lower case, such as acme-backups, and not a URL: put a path
+                                        in prefix'
+                                      rule: self.matches(r'^[a-z0-9][-_.a-z0-9]*[a-z0-9]$')
                                 prefix:
                                   description: Key prefix. Each cluster has its own folder under it.
                                   maxLength: 256
-                                  pattern: ^[-_.=a-zA-Z0-9/]*$
                                   type: string
+                                  x-kubernetes-validations:
+                                    - message: must be a folder such as databases/prod, with only letters, digits and the
+                                        characters -_.=/
+                                      rule: self.matches(r'^[-_.=a-zA-Z0-9/]*$')
                                 endpoint:
                                   description: Server URL. Defaults to Google's. Credentials are sent only over TLS.
                                   maxLength: 512
-                                  pattern: ^https?://[^/?#\s]+/?$
                                   type: string
+                                  x-kubernetes-validations:
+                                    - message: must be a URL with a scheme and without a bucket or path, such as https://storage.example.com:9000
+                                      rule: self.matches(r'^https?://[^/?#\s]+/?$')
                                 credentials:
                                   description: Defaults to the Pod's workload identity or the node's identity.
                                   required:
@@ -980,24 +1002,34 @@ spec:
                                   description: The storage account.
                                   maxLength: 24
                                   minLength: 3
-                                  pattern: ^[a-z0-9]+$
                                   type: string
+                                  x-kubernetes-validations:
+                                    - message: must be the account's name in lower-case letters and digits, such as acmebackups
+                                      rule: self.matches(r'^[a-z0-9]+$')
                                 container:
                                   description: An existing container.
                                   maxLength: 63
                                   minLength: 3
-                                  pattern: ^[a-z0-9](-?[a-z0-9])+$
                                   type: string
+                                  x-kubernetes-validations:
+                                    - message: 'must be a name in lower case, such as acme-backups, and not a URL: put a path
+                                        in prefix'
+                                      rule: self.matches(r'^[a-z0-9](-?[a-z0-9])+$')
                                 prefix:
                                   description: Name prefix. Each cluster has its own folder under it.
                                   maxLength: 256
-                                  pattern: ^[-_.=a-zA-Z0-9/]*$
                                   type: string
+                                  x-kubernetes-validations:
+                                    - message: must be a folder such as databases/prod, with only letters, digits and the
+                                        characters -_.=/
+                                      rule: self.matches(r'^[-_.=a-zA-Z0-9/]*$')
                                 endpoint:
                                   description: The account's URL. Defaults to `https://<account>.blob.core.windows.net`.
                                   maxLength: 512
-                                  pattern: ^https?://[-.:\[\]a-zA-Z0-9]+(/[a-z0-9]+)?/?$
                                   type: string
+                                  x-kubernetes-validations:
+                                    - message: must be the account's URL without a query, such as https://acmebackups.blob.core.windows.net
+                                      rule: self.matches(r'^https?://[-.:\[\]a-zA-Z0-9]+(/[a-z0-9]+)?/?$')
                                 credentials:
                                   description: Defaults to the Pod's AKS workload identity.
                                   required:
@@ -1080,14 +1112,17 @@ spec:
                     - fieldPath: .size
                       message: 'size must be 256Mi or more, because an empty PostgreSQL instance needs that much: include
                         a unit, as in 10Gi'
-                      rule: '!has(self.size) || quantity(self.size).compareTo(quantity(''256Mi'')) >= 0'
+                      rule: '!has(self.size) || !self.size.matches(r''^(\d+(\.\d+)?|\.\d+)([eE][-+]?\d{1,2}|m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$'')
+                        || quantity(self.size).compareTo(quantity(''256Mi'')) >= 0'
                   properties:
                     size:
                       description: Volume size. Lowering it replaces the volumes.
                       maxLength: 32
                       minLength: 1
-                      pattern: ^(\d+(\.\d+)?|\.\d+)([eE][-+]?\d{1,2}|m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$
                       type: string
+                      x-kubernetes-validations:
+                        - message: must be a size such as 10Gi or 500Mi, without a space or a final B
+                          rule: self.matches(r'^(\d+(\.\d+)?|\.\d+)([eE][-+]?\d{1,2}|m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$')
                     storageClassName:
                       description: Defaults to the default StorageClass. Changing it replaces the volumes.
                       maxLength: 253
@@ -1098,10 +1133,6 @@ spec:
                   description: Compute resources of each instance.
                   type: object
                   x-kubernetes-validations:
-                    - message: requests and limits must be Kubernetes quantities, such as 500m, 2 and 4Gi
-                      rule: (!has(self.requests) || ['cpu', 'memory', 'ephemeral-storage'].all(n, !(n in self.requests) ||
-                        isQuantity(string(self.requests[n])))) && (!has(self.limits) || ['cpu', 'memory', 'ephemeral-storage'].all(n,
-                        !(n in self.limits) || isQuantity(string(self.limits[n]))))
                     - message: 'a request is above its limit: lower the request or raise the limit'
                       rule: '!has(self.requests) || !has(self.limits) || [''cpu'', ''memory'', ''ephemeral-storage''].all(n,
                         !(n in self.requests) || !(n in self.limits) || !isQuantity(string(self.requests[n])) || !isQuantity(string(self.limits[n]))
@@ -1116,18 +1147,28 @@ spec:
                       maxProperties: 16
                       type: object
                       additionalProperties:
+                        allOf:
+                          - anyOf:
+                              - enum:
+                                  - a quantity such as 500m, 2 or 4Gi; quote a fraction, as in '0.5'
+                              - minimum: 0
+                                multipleOf: 1
+                                pattern: ^(\d+(\.\d+)?|\.\d+)([eE][-+]?\d{1,2}|m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$
                         maxLength: 32
-                        minimum: 0
-                        pattern: ^(\d+(\.\d+)?|\.\d+)([eE][-+]?\d{1,2}|m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$
                         x-kubernetes-int-or-string: true
                     limits:
                       description: 'Resource limits, such as `cpu: 2` and `memory: 4Gi`.'
                       maxProperties: 16
                       type: object
                       additionalProperties:
+                        allOf:
+                          - anyOf:
+                              - enum:
+                                  - a quantity such as 500m, 2 or 4Gi; quote a fraction, as in '0.5'
+                              - minimum: 0
+                                multipleOf: 1
+                                pattern: ^(\d+(\.\d+)?|\.\d+)([eE][-+]?\d{1,2}|m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$
                         maxLength: 32
-                        minimum: 0
-                        pattern: ^(\d+(\.\d+)?|\.\d+)([eE][-+]?\d{1,2}|m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$
                         x-kubernetes-int-or-string: true
                 scheduling:
                   description: Where the cluster's Pods run, including Jobs.
@@ -1985,10 +2026,6 @@ spec:
                       description: Compute resources of each pooler container.
                       type: object
                       x-kubernetes-validations:
-                        - message: requests and limits must be Kubernetes quantities, such as 500m, 2 and 4Gi
-                          rule: (!has(self.requests) || ['cpu', 'memory', 'ephemeral-storage'].all(n, !(n in self.requests)
-                            || isQuantity(string(self.requests[n])))) && (!has(self.limits) || ['cpu', 'memory', 'ephemeral-storage'].all(n,
-                            !(n in self.limits) || isQuantity(string(self.limits[n]))))
                         - message: 'a request is above its limit: lower the request or raise the limit'
                           rule: '!has(self.requests) || !has(self.limits) || [''cpu'', ''memory'', ''ephemeral-storage''].all(n,
                             !(n in self.requests) || !(n in self.limits) || !isQuantity(string(self.requests[n])) || !isQuantity(string(self.limits[n]))
@@ -1999,18 +2036,28 @@ spec:
                           maxProperties: 16
                           type: object
                           additionalProperties:
+                            allOf:
+                              - anyOf:
+                                  - enum:
+                                      - a quantity such as 500m, 2 or 4Gi; quote a fraction, as in '0.5'
+                                  - minimum: 0
+                                    multipleOf: 1
+                                    pattern: ^(\d+(\.\d+)?|\.\d+)([eE][-+]?\d{1,2}|m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$
                             maxLength: 32
-                            minimum: 0
-                            pattern: ^(\d+(\.\d+)?|\.\d+)([eE][-+]?\d{1,2}|m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$
                             x-kubernetes-int-or-string: true
                         limits:
                           description: No limits by default.
                           maxProperties: 16
                           type: object
                           additionalProperties:
+                            allOf:
+                              - anyOf:
+                                  - enum:
+                                      - a quantity such as 500m, 2 or 4Gi; quote a fraction, as in '0.5'
+                                  - minimum: 0
+                                    multipleOf: 1
+                                    pattern: ^(\d+(\.\d+)?|\.\d+)([eE][-+]?\d{1,2}|m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$
                             maxLength: 32
-                            minimum: 0
-                            pattern: ^(\d+(\.\d+)?|\.\d+)([eE][-+]?\d{1,2}|m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$
                             x-kubernetes-int-or-string: true
                     scheduling:
                       description: Replaces `spec.scheduling` for poolers. By default they inherit it, except for `spread`
@@ -2633,7 +2680,8 @@ spec:
                     - fieldPath: .jobMemory
                       message: 'jobMemory must be at least 256Mi, the minimum for every Job: set a larger value, such as 2Gi,
                         or remove it'
-                      rule: '!has(self.jobMemory) || quantity(self.jobMemory).compareTo(quantity(''256Mi'')) >= 0'
+                      rule: '!has(self.jobMemory) || !self.jobMemory.matches(r''^(\d+(\.\d+)?|\.\d+)([eE][-+]?\d{1,2}|m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$'')
+                        || quantity(self.jobMemory).compareTo(quantity(''256Mi'')) >= 0'
                     - fieldPath: .walArchive.store
                       message: 'walArchive.store must name an s3, gcs or azure store in stores: every instance writes to the
                         archive, and they cannot all mount one volume'
@@ -2693,13 +2741,19 @@ spec:
                                 description: An existing bucket.
                                 maxLength: 63
                                 minLength: 3
-                                pattern: ^[a-z0-9][-.a-z0-9]*[a-z0-9]$
                                 type: string
+                                x-kubernetes-validations:
+                                  - message: 'must be a name in lower case, such as acme-backups, and not a URL: put a path
+                                      in prefix'
+                                    rule: self.matches(r'^[a-z0-9][-.a-z0-9]*[a-z0-9]$')
                               prefix:
                                 description: Key prefix. Each cluster has its own folder under it.
                                 maxLength: 256
-                                pattern: ^[-_.=a-zA-Z0-9/]*$
                                 type: string
+                                x-kubernetes-validations:
+                                  - message: must be a folder such as databases/prod, with only letters, digits and the characters
+                                      -_.=/
+                                    rule: self.matches(r'^[-_.=a-zA-Z0-9/]*$')
                               region:
                                 description: Defaults to `us-east-1`.
                                 maxLength: 64
@@ -2708,8 +2762,10 @@ spec:
                               endpoint:
                                 description: Server URL. Defaults to Amazon S3.
                                 maxLength: 512
-                                pattern: ^https?://[^/?#\s]+/?$
                                 type: string
+                                x-kubernetes-validations:
+                                  - message: must be a URL with a scheme and without a bucket or path, such as https://storage.example.com:9000
+                                    rule: self.matches(r'^https?://[^/?#\s]+/?$')
                               forcePathStyle:
                                 description: Uses path-style addressing. Defaults to true only if `endpoint` is set.
                                 type: boolean
@@ -2726,13 +2782,13 @@ spec:
                                     pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
                                     type: string
                                   accessKeyIdKey:
-                                    description: Key in the Secret. Defaults to `ACCESS_KEY_ID`.
+                                    description: Key in the Secret. Defaults to `ACCESS_KEY_ID`, or else `AWS_ACCESS_KEY_ID`.
                                     maxLength: 253
                                     minLength: 1
                                     pattern: ^[-._a-zA-Z0-9]+$
                                     type: string
                                   secretAccessKeyKey:
-                                    description: Key in the Secret. Defaults to `SECRET_ACCESS_KEY`.
+                                    description: Key in the Secret. Defaults to `SECRET_ACCESS_KEY`, or else `AWS_SECRET_ACCESS_KEY`.
                                     maxLength: 253
                                     minLength: 1
                                     pattern: ^[-._a-zA-Z0-9]+$
@@ -2768,13 +2824,13 @@ spec:
                                     pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
                                     type: string
                                   accessKeyIdKey:
-                                    description: Key in the Secret. Defaults to `ACCESS_KEY_ID`.
+                                    description: Key in the Secret. Defaults to `ACCESS_KEY_ID`, or else `AWS_ACCESS_KEY_ID`.
                                     maxLength: 253
                                     minLength: 1
                                     pattern: ^[-._a-zA-Z0-9]+$
                                     type: string
                                   secretAccessKeyKey:
-                                    description: Key in the Secret. Defaults to `SECRET_ACCESS_KEY`.
+                                    description: Key in the Secret. Defaults to `SECRET_ACCESS_KEY`, or else `AWS_SECRET_ACCESS_KEY`.
                                     maxLength: 253
                                     minLength: 1
                                     pattern: ^[-._a-zA-Z0-9]+$
@@ -2836,18 +2892,26 @@ spec:
                                 description: An existing bucket.
                                 maxLength: 222
                                 minLength: 3
-                                pattern: ^[a-z0-9][-_.a-z0-9]*[a-z0-9]$
                                 type: string
+                                x-kubernetes-validations:
+                                  - message: 'must be a name in lower case, such as acme-backups, and not a URL: put a path
+                                      in prefix'
+                                    rule: self.matches(r'^[a-z0-9][-_.a-z0-9]*[a-z0-9]$')
                               prefix:
                                 description: Key prefix. Each cluster has its own folder under it.
                                 maxLength: 256
-                                pattern: ^[-_.=a-zA-Z0-9/]*$
                                 type: string
+                                x-kubernetes-validations:
+                                  - message: must be a folder such as databases/prod, with only letters, digits and the characters
+                                      -_.=/
+                                    rule: self.matches(r'^[-_.=a-zA-Z0-9/]*$')
                               endpoint:
                                 description: Server URL. Defaults to Google's. Credentials are sent only over TLS.
                                 maxLength: 512
-                                pattern: ^https?://[^/?#\s]+/?$
                                 type: string
+                                x-kubernetes-validations:
+                                  - message: must be a URL with a scheme and without a bucket or path, such as https://storage.example.com:9000
+                                    rule: self.matches(r'^https?://[^/?#\s]+/?$')
                               credentials:
                                 description: Defaults to the Pod's workload identity or the node's identity.
                                 required:
@@ -2900,24 +2964,34 @@ spec:
                                 description: The storage account.
                                 maxLength: 24
                                 minLength: 3
-                                pattern: ^[a-z0-9]+$
                                 type: string
+                                x-kubernetes-validations:
+                                  - message: must be the account's name in lower-case letters and digits, such as acmebackups
+                                    rule: self.matches(r'^[a-z0-9]+$')
                               container:
                                 description: An existing container.
                                 maxLength: 63
                                 minLength: 3
-                                pattern: ^[a-z0-9](-?[a-z0-9])+$
                                 type: string
+                                x-kubernetes-validations:
+                                  - message: 'must be a name in lower case, such as acme-backups, and not a URL: put a path
+                                      in prefix'
+                                    rule: self.matches(r'^[a-z0-9](-?[a-z0-9])+$')
                               prefix:
                                 description: Name prefix. Each cluster has its own folder under it.
                                 maxLength: 256
-                                pattern: ^[-_.=a-zA-Z0-9/]*$
                                 type: string
+                                x-kubernetes-validations:
+                                  - message: must be a folder such as databases/prod, with only letters, digits and the characters
+                                      -_.=/
+                                    rule: self.matches(r'^[-_.=a-zA-Z0-9/]*$')
                               endpoint:
                                 description: The account's URL. Defaults to `https://<account>.blob.core.windows.net`.
                                 maxLength: 512
-                                pattern: ^https?://[-.:\[\]a-zA-Z0-9]+(/[a-z0-9]+)?/?$
                                 type: string
+                                x-kubernetes-validations:
+                                  - message: must be the account's URL without a query, such as https://acmebackups.blob.core.windows.net
+                                    rule: self.matches(r'^https?://[-.:\[\]a-zA-Z0-9]+(/[a-z0-9]+)?/?$')
                               credentials:
                                 description: Defaults to the Pod's AKS workload identity.
                                 required:
@@ -2973,8 +3047,10 @@ spec:
                                 description: Size of the PVC to create.
                                 maxLength: 32
                                 minLength: 1
-                                pattern: ^(\d+(\.\d+)?|\.\d+)([eE][-+]?\d{1,2}|m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$
                                 type: string
+                                x-kubernetes-validations:
+                                  - message: must be a size such as 10Gi or 500Mi, without a space or a final B
+                                    rule: self.matches(r'^(\d+(\.\d+)?|\.\d+)([eE][-+]?\d{1,2}|m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$')
                               storageClassName:
                                 description: StorageClass of the new PVC. Defaults to the default class.
                                 maxLength: 253
@@ -3062,7 +3138,8 @@ spec:
                         - fieldPath: .maxRate
                           message: 'maxRate is in bytes per second and must be at least 1Mi: at a lower rate, archiving cannot
                             keep up with writes'
-                          rule: '!has(self.maxRate) || quantity(self.maxRate).compareTo(quantity(''1Mi'')) >= 0'
+                          rule: '!has(self.maxRate) || !self.maxRate.matches(r''^(\d+(\.\d+)?|\.\d+)([eE][-+]?\d{1,2}|m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$'')
+                            || quantity(self.maxRate).compareTo(quantity(''1Mi'')) >= 0'
                       properties:
                         enabled:
                           description: '`false` disables archiving. Changing to or from `false` causes a rolling update with
@@ -3080,8 +3157,10 @@ spec:
                             It must exceed the average WAL rate, or the volumes fill up.
                           maxLength: 32
                           minLength: 1
-                          pattern: ^(\d+(\.\d+)?|\.\d+)([eE][-+]?\d{1,2}|m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$
                           type: string
+                          x-kubernetes-validations:
+                            - message: must be a size such as 10Gi or 500Mi, without a space or a final B
+                              rule: self.matches(r'^(\d+(\.\d+)?|\.\d+)([eE][-+]?\d{1,2}|m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$')
                         recoveryWindowDays:
                           description: Days for which WAL, and the base backup it needs, are kept. Defaults to 30. WAL that
                             a backup needs is kept longer.
@@ -3123,8 +3202,10 @@ spec:
                         The default grows with database size, from 256Mi.
                       maxLength: 32
                       minLength: 1
-                      pattern: ^(\d+(\.\d+)?|\.\d+)([eE][-+]?\d{1,2}|m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$
                       type: string
+                      x-kubernetes-validations:
+                        - message: must be a size such as 10Gi or 500Mi, without a space or a final B
+                          rule: self.matches(r'^(\d+(\.\d+)?|\.\d+)([eE][-+]?\d{1,2}|m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$')
                 monitoring:
                   description: Metrics, history and insights of each instance.
                   type: object
@@ -3193,8 +3274,10 @@ spec:
                           description: The volumes never grow beyond this.
                           maxLength: 32
                           minLength: 1
-                          pattern: ^(\d+(\.\d+)?|\.\d+)([eE][-+]?\d{1,2}|m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$
                           type: string
+                          x-kubernetes-validations:
+                            - message: must be a size such as 10Gi or 500Mi, without a space or a final B
+                              rule: self.matches(r'^(\d+(\.\d+)?|\.\d+)([eE][-+]?\d{1,2}|m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$')
                         thresholdPercent:
                           description: Grows when this much is in use, or is forecast to be within 24 hours. Defaults to 80.
                           maximum: 95
@@ -3225,9 +3308,14 @@ spec:
                         cpuPerReplica:
                           description: The CPU that one replica should use, such as `2` or `500m`. By default, only connections
                             count.
+                          allOf:
+                            - anyOf:
+                                - enum:
+                                    - a quantity such as 500m, 2 or 4Gi; quote a fraction, as in '0.5'
+                                - minimum: 0
+                                  multipleOf: 1
+                                  pattern: ^(\d+(\.\d+)?|\.\d+)([eE][-+]?\d{1,2}|m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$
                           maxLength: 32
-                          minimum: 0
-                          pattern: ^(\d+(\.\d+)?|\.\d+)([eE][-+]?\d{1,2}|m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$
                           x-kubernetes-int-or-string: true
                         scaleDownMinutes:
                           description: How long the load must stay low before a replica is removed. Defaults to 15.
@@ -3247,15 +3335,18 @@ spec:
                   x-kubernetes-validations:
                     - fieldPath: .memory
                       message: 'memory must be 8Mi or more: include a unit, as in 256Mi'
-                      rule: '!has(self.memory) || quantity(self.memory).compareTo(quantity(''8Mi'')) >= 0'
+                      rule: '!has(self.memory) || !self.memory.matches(r''^(\d+(\.\d+)?|\.\d+)([eE][-+]?\d{1,2}|m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$'')
+                        || quantity(self.memory).compareTo(quantity(''8Mi'')) >= 0'
                   properties:
                     memory:
                       description: Memory for keys and values. Defaults to `128Mi`. The container gets a quarter more, plus
                         32Mi.
                       maxLength: 32
                       minLength: 1
-                      pattern: ^(\d+(\.\d+)?|\.\d+)([eE][-+]?\d{1,2}|m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$
                       type: string
+                      x-kubernetes-validations:
+                        - message: must be a size such as 10Gi or 500Mi, without a space or a final B
+                          rule: self.matches(r'^(\d+(\.\d+)?|\.\d+)([eE][-+]?\d{1,2}|m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$')
                     evictionPolicy:
                       description: Which keys are removed when the memory is full. Defaults to `allkeys-lru`.
                       enum:
@@ -3644,18 +3735,28 @@ spec:
                             maxProperties: 16
                             type: object
                             additionalProperties:
+                              allOf:
+                                - anyOf:
+                                    - enum:
+                                        - a quantity such as 500m, 2 or 4Gi; quote a fraction, as in '0.5'
+                                    - minimum: 0
+                                      multipleOf: 1
+                                      pattern: ^(\d+(\.\d+)?|\.\d+)([eE][-+]?\d{1,2}|m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$
                               maxLength: 32
-                              minimum: 0
-                              pattern: ^(\d+(\.\d+)?|\.\d+)([eE][-+]?\d{1,2}|m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$
                               x-kubernetes-int-or-string: true
                           limits:
                             description: 'Such as `memory: 1Gi`.'
                             maxProperties: 16
                             type: object
                             additionalProperties:
+                              allOf:
+                                - anyOf:
+                                    - enum:
+                                        - a quantity such as 500m, 2 or 4Gi; quote a fraction, as in '0.5'
+                                    - minimum: 0
+                                      multipleOf: 1
+                                      pattern: ^(\d+(\.\d+)?|\.\d+)([eE][-+]?\d{1,2}|m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$
                               maxLength: 32
-                              minimum: 0
-                              pattern: ^(\d+(\.\d+)?|\.\d+)([eE][-+]?\d{1,2}|m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$
                               x-kubernetes-int-or-string: true
                       volumeMounts:
                         description: Volumes to mount.
@@ -3739,8 +3840,10 @@ spec:
                             description: No limit by default.
                             maxLength: 32
                             minLength: 1
-                            pattern: ^(\d+(\.\d+)?|\.\d+)([eE][-+]?\d{1,2}|m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$
                             type: string
+                            x-kubernetes-validations:
+                              - message: must be a size such as 10Gi or 500Mi, without a space or a final B
+                                rule: self.matches(r'^(\d+(\.\d+)?|\.\d+)([eE][-+]?\d{1,2}|m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$')
                       persistentVolumeClaim:
                         description: An existing PVC. Instances on several nodes need `ReadWriteMany` or `ReadOnlyMany`.
                         required:
@@ -3762,18 +3865,28 @@ spec:
                       maxProperties: 16
                       type: object
                       additionalProperties:
+                        allOf:
+                          - anyOf:
+                              - enum:
+                                  - a quantity such as 500m, 2 or 4Gi; quote a fraction, as in '0.5'
+                              - minimum: 0
+                                multipleOf: 1
+                                pattern: ^(\d+(\.\d+)?|\.\d+)([eE][-+]?\d{1,2}|m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$
                         maxLength: 32
-                        minimum: 0
-                        pattern: ^(\d+(\.\d+)?|\.\d+)([eE][-+]?\d{1,2}|m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$
                         x-kubernetes-int-or-string: true
                     limits:
                       description: 'Such as `memory: 1Gi`.'
                       maxProperties: 16
                       type: object
                       additionalProperties:
+                        allOf:
+                          - anyOf:
+                              - enum:
+                                  - a quantity such as 500m, 2 or 4Gi; quote a fraction, as in '0.5'
+                              - minimum: 0
+                                multipleOf: 1
+                                pattern: ^(\d+(\.\d+)?|\.\d+)([eE][-+]?\d{1,2}|m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$
                         maxLength: 32
-                        minimum: 0
-                        pattern: ^(\d+(\.\d+)?|\.\d+)([eE][-+]?\d{1,2}|m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$
                         x-kubernetes-int-or-string: true
                 upgradeRehearsal:
                   description: Resources of the temporary copy on which a major upgrade is rehearsed.
@@ -3788,6 +3901,11 @@ spec:
                           maxProperties: 16
                           type: object
                           additionalProperties:
+                            allOf:
+                              - anyOf:
+                                  - enum:
+                                      - a quantity such as 500m, 2 or 4Gi; quote a fraction, as in '0.5'
+                                  - multipleOf: 1
                             maxLength: 32
                             x-kubernetes-int-or-string: true
                         limits:
@@ -3795,6 +3913,11 @@ spec:
                           maxProperties: 16
                           type: object
                           additionalProperties:
+                            allOf:
+                              - anyOf:
+                                  - enum:
+                                      - a quantity such as 500m, 2 or 4Gi; quote a fraction, as in '0.5'
+                                  - multipleOf: 1
                             maxLength: 32
                             x-kubernetes-int-or-string: true
                     storage:
@@ -3805,8 +3928,10 @@ spec:
                           description: Defaults to 2 times a physical or 4 times a logical backup, plus 2Gi for WAL.
                           maxLength: 32
                           minLength: 1
-                          pattern: ^(\d+(\.\d+)?|\.\d+)([eE][-+]?\d{1,2}|m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$
                           type: string
+                          x-kubernetes-validations:
+                            - message: must be a size such as 10Gi or 500Mi, without a space or a final B
+                              rule: self.matches(r'^(\d+(\.\d+)?|\.\d+)([eE][-+]?\d{1,2}|m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$')
                         storageClassName:
                           description: StorageClass of the volume created for each drill. If unset, an emptyDir is used.
                           maxLength: 253
@@ -3885,8 +4010,10 @@ spec:
                   description: Largest request among the instance PVCs.
                   maxLength: 32
                   minLength: 1
-                  pattern: ^(\d+(\.\d+)?|\.\d+)([eE][-+]?\d{1,2}|m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$
                   type: string
+                  x-kubernetes-validations:
+                    - message: must be a size such as 10Gi or 500Mi, without a space or a final B
+                      rule: self.matches(r'^(\d+(\.\d+)?|\.\d+)([eE][-+]?\d{1,2}|m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$')
                 storage:
                   description: The `spec.storage` that was seen last, and the progress of a volume replacement.
                   type: object
@@ -3894,8 +4021,10 @@ spec:
                     size:
                       maxLength: 32
                       minLength: 1
-                      pattern: ^(\d+(\.\d+)?|\.\d+)([eE][-+]?\d{1,2}|m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$
                       type: string
+                      x-kubernetes-validations:
+                        - message: must be a size such as 10Gi or 500Mi, without a space or a final B
+                          rule: self.matches(r'^(\d+(\.\d+)?|\.\d+)([eE][-+]?\d{1,2}|m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$')
                     storageClassName:
                       type: string
                     changingClass:
@@ -3903,8 +4032,10 @@ spec:
                     shrinkingFrom:
                       maxLength: 32
                       minLength: 1
-                      pattern: ^(\d+(\.\d+)?|\.\d+)([eE][-+]?\d{1,2}|m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$
                       type: string
+                      x-kubernetes-validations:
+                        - message: must be a size such as 10Gi or 500Mi, without a space or a final B
+                          rule: self.matches(r'^(\d+(\.\d+)?|\.\d+)([eE][-+]?\d{1,2}|m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$')
                     temporaryInstance:
                       type: boolean
                 awaitsVolumes:
@@ -4294,8 +4425,10 @@ spec:
                     volumeSize:
                       maxLength: 32
                       minLength: 1
-                      pattern: ^(\d+(\.\d+)?|\.\d+)([eE][-+]?\d{1,2}|m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$
                       type: string
+                      x-kubernetes-validations:
+                        - message: must be a size such as 10Gi or 500Mi, without a space or a final B
+                          rule: self.matches(r'^(\d+(\.\d+)?|\.\d+)([eE][-+]?\d{1,2}|m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$')
                     grownAt:
                       format: date-time
                       type: string
@@ -4790,6 +4923,11 @@ spec:
                           description: When automatic archiving gave up without storing WAL. The next physical Backup retries.
                           format: date-time
                           type: string
+                        refusedGeneration:
+                          description: The spec's generation, if `walArchive` was given up because the store has no conditional
+                            writes.
+                          format: int64
+                          type: integer
                         message:
                           maxLength: 1024
                           type: string
@@ -5231,7 +5369,7 @@ spec:
                 are replaced, or for SQLite restore a backup into a new cluster'''
               rule: '!has(self.status) || !has(self.status.volumeSize) || ((has(self.spec.instances) && self.spec.instances
                 > 1) && !(has(self.spec.autoscaling) && has(self.spec.autoscaling.storage))) || self.spec.storage.size ==
-                oldSelf.spec.storage.size || quantity(self.spec.storage.size).compareTo(quantity(self.status.volumeSize))
+                oldSelf.spec.storage.size || !isQuantity(self.spec.storage.size) || quantity(self.spec.storage.size).compareTo(quantity(self.status.volumeSize))
                 >= 0'
             - fieldPath: .spec.replication.priorities
               message: 'priorities name an instance that this cluster does not have: name <cluster>-1 to <cluster>-<instances>,

@@ -91,7 +91,8 @@ spec:
                 - fieldPath: .maxRetainedWal
                   message: 'maxRetainedWal must be 64Mi or more, because the slot retains WAL during the whole copy: include
                     a unit, as in 10Gi'
-                  rule: '!has(self.maxRetainedWal) || quantity(self.maxRetainedWal).compareTo(quantity(''64Mi'')) >= 0'
+                  rule: '!has(self.maxRetainedWal) || !self.maxRetainedWal.matches(r''^(\d+(\.\d+)?|\.\d+)([eE][-+]?\d{1,2}|m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$'')
+                    || quantity(self.maxRetainedWal).compareTo(quantity(''64Mi'')) >= 0'
                 - message: 'database cannot change: delete this Import and create another'
                   rule: has(self.database) == has(oldSelf.database) && (!has(self.database) || self.database == oldSelf.database)
                 - fieldPath: .database
@@ -219,8 +220,10 @@ spec:
                       description: The address at which an outside source reaches the target's primary. Defaults to the name
                         of its Service.
                       maxLength: 253
-                      pattern: ^[-.:a-zA-Z0-9]+$
                       type: string
+                      x-kubernetes-validations:
+                        - message: must be a host name or an address without a scheme, such as db.example.com
+                          rule: self.matches(r'^[-.:a-zA-Z0-9]+$')
                     port:
                       description: Defaults to 5432.
                       maximum: 65535
@@ -230,8 +233,10 @@ spec:
                   description: When the import's slot retains more WAL than this, it is dropped. Defaults to 10Gi.
                   maxLength: 32
                   minLength: 1
-                  pattern: ^(\d+(\.\d+)?|\.\d+)([eE][-+]?\d{1,2}|m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$
                   type: string
+                  x-kubernetes-validations:
+                    - message: must be a size such as 10Gi or 500Mi, without a space or a final B
+                      rule: self.matches(r'^(\d+(\.\d+)?|\.\d+)([eE][-+]?\d{1,2}|m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$')
             status:
               description: Observed state of the import. Lists have at most 50 entries.
               type: object

@@ -84,7 +84,8 @@ spec:
                 - fieldPath: .maxRate
                   message: 'maxRate is in bytes per second and must be at least 1Mi, such as 20Mi: at a lower rate, one GiB
                     takes over 15 minutes'
-                  rule: '!has(self.maxRate) || quantity(self.maxRate).compareTo(quantity(''1Mi'')) >= 0'
+                  rule: '!has(self.maxRate) || !self.maxRate.matches(r''^(\d+(\.\d+)?|\.\d+)([eE][-+]?\d{1,2}|m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$'')
+                    || quantity(self.maxRate).compareTo(quantity(''1Mi'')) >= 0'
                 - fieldPath: .inPlace.confirm
                   message: inPlace.confirm must be <cluster>/<database> to replace one database
                   rule: '!has(self.inPlace) || !has(self.database) || self.inPlace.confirm == self.target.cluster + ''/''
@@ -178,13 +179,19 @@ spec:
                               description: An existing bucket.
                               maxLength: 63
                               minLength: 3
-                              pattern: ^[a-z0-9][-.a-z0-9]*[a-z0-9]$
                               type: string
+                              x-kubernetes-validations:
+                                - message: 'must be a name in lower case, such as acme-backups, and not a URL: put a path
+                                    in prefix'
+                                  rule: self.matches(r'^[a-z0-9][-.a-z0-9]*[a-z0-9]$')
                             prefix:
                               description: Key prefix. Each cluster has its own folder under it.
                               maxLength: 256
-                              pattern: ^[-_.=a-zA-Z0-9/]*$
                               type: string
+                              x-kubernetes-validations:
+                                - message: must be a folder such as databases/prod, with only letters, digits and the characters
+                                    -_.=/
+                                  rule: self.matches(r'^[-_.=a-zA-Z0-9/]*$')
                             region:
                               description: Defaults to `us-east-1`.
                               maxLength: 64
@@ -193,8 +200,10 @@ spec:
                             endpoint:
                               description: Server URL. Defaults to Amazon S3.
                               maxLength: 512
-                              pattern: ^https?://[^/?#\s]+/?$
                               type: string
+                              x-kubernetes-validations:
+                                - message: must be a URL with a scheme and without a bucket or path, such as https://storage.example.com:9000
+                                  rule: self.matches(r'^https?://[^/?#\s]+/?$')
                             forcePathStyle:
                               description: Uses path-style addressing. Defaults to true only if `endpoint` is set.
                               type: boolean
@@ -211,13 +220,13 @@ spec:
                                   pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
                                   type: string
                                 accessKeyIdKey:
-                                  description: Key in the Secret. Defaults to `ACCESS_KEY_ID`.
+                                  description: Key in the Secret. Defaults to `ACCESS_KEY_ID`, or else `AWS_ACCESS_KEY_ID`.
                                   maxLength: 253
                                   minLength: 1
                                   pattern: ^[-._a-zA-Z0-9]+$
                                   type: string
                                 secretAccessKeyKey:
-                                  description: Key in the Secret. Defaults to `SECRET_ACCESS_KEY`.
+                                  description: Key in the Secret. Defaults to `SECRET_ACCESS_KEY`, or else `AWS_SECRET_ACCESS_KEY`.
                                   maxLength: 253
                                   minLength: 1
                                   pattern: ^[-._a-zA-Z0-9]+$
@@ -253,13 +262,13 @@ spec:
                                   pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
                                   type: string
                                 accessKeyIdKey:
-                                  description: Key in the Secret. Defaults to `ACCESS_KEY_ID`.
+                                  description: Key in the Secret. Defaults to `ACCESS_KEY_ID`, or else `AWS_ACCESS_KEY_ID`.
                                   maxLength: 253
                                   minLength: 1
                                   pattern: ^[-._a-zA-Z0-9]+$
                                   type: string
                                 secretAccessKeyKey:
-                                  description: Key in the Secret. Defaults to `SECRET_ACCESS_KEY`.
+                                  description: Key in the Secret. Defaults to `SECRET_ACCESS_KEY`, or else `AWS_SECRET_ACCESS_KEY`.
                                   maxLength: 253
                                   minLength: 1
                                   pattern: ^[-._a-zA-Z0-9]+$
@@ -321,18 +330,26 @@ spec:
                               description: An existing bucket.
                               maxLength: 222
                               minLength: 3
-                              pattern: ^[a-z0-9][-_.a-z0-9]*[a-z0-9]$
                               type: string
+                              x-kubernetes-validations:
+                                - message: 'must be a name in lower case, such as acme-backups, and not a URL: put a path
+                                    in prefix'
+                                  rule: self.matches(r'^[a-z0-9][-_.a-z0-9]*[a-z0-9]$')
                             prefix:
                               description: Key prefix. Each cluster has its own folder under it.
                               maxLength: 256
-                              pattern: ^[-_.=a-zA-Z0-9/]*$
                               type: string
+                              x-kubernetes-validations:
+                                - message: must be a folder such as databases/prod, with only letters, digits and the characters
+                                    -_.=/
+                                  rule: self.matches(r'^[-_.=a-zA-Z0-9/]*$')
                             endpoint:
                               description: Server URL. Defaults to Google's. Credentials are sent only over TLS.
                               maxLength: 512
-                              pattern: ^https?://[^/?#\s]+/?$
                               type: string
+                              x-kubernetes-validations:
+                                - message: must be a URL with a scheme and without a bucket or path, such as https://storage.example.com:9000
+                                  rule: self.matches(r'^https?://[^/?#\s]+/?$')
                             credentials:
                               description: Defaults to the Pod's workload identity or the node's identity.
                               required:
@@ -385,24 +402,34 @@ spec:
                               description: The storage account.
                               maxLength: 24
                               minLength: 3
-                              pattern: ^[a-z0-9]+$
                               type: string
+                              x-kubernetes-validations:
+                                - message: must be the account's name in lower-case letters and digits, such as acmebackups
+                                  rule: self.matches(r'^[a-z0-9]+$')
                             container:
                               description: An existing container.
                               maxLength: 63
                               minLength: 3
-                              pattern: ^[a-z0-9](-?[a-z0-9])+$
                               type: string
+                              x-kubernetes-validations:
+                                - message: 'must be a name in lower case, such as acme-backups, and not a URL: put a path
+                                    in prefix'
+                                  rule: self.matches(r'^[a-z0-9](-?[a-z0-9])+$')
                             prefix:
                               description: Name prefix. Each cluster has its own folder under it.
                               maxLength: 256
-                              pattern: ^[-_.=a-zA-Z0-9/]*$
                               type: string
+                              x-kubernetes-validations:
+                                - message: must be a folder such as databases/prod, with only letters, digits and the characters
+                                    -_.=/
+                                  rule: self.matches(r'^[-_.=a-zA-Z0-9/]*$')
                             endpoint:
                               description: The account's URL. Defaults to `https://<account>.blob.core.windows.net`.
                               maxLength: 512
-                              pattern: ^https?://[-.:\[\]a-zA-Z0-9]+(/[a-z0-9]+)?/?$
                               type: string
+                              x-kubernetes-validations:
+                                - message: must be the account's URL without a query, such as https://acmebackups.blob.core.windows.net
+                                  rule: self.matches(r'^https?://[-.:\[\]a-zA-Z0-9]+(/[a-z0-9]+)?/?$')
                             credentials:
                               description: Defaults to the Pod's AKS workload identity.
                               required:
@@ -458,8 +485,10 @@ spec:
                               description: Size of the PVC to create.
                               maxLength: 32
                               minLength: 1
-                              pattern: ^(\d+(\.\d+)?|\.\d+)([eE][-+]?\d{1,2}|m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$
                               type: string
+                              x-kubernetes-validations:
+                                - message: must be a size such as 10Gi or 500Mi, without a space or a final B
+                                  rule: self.matches(r'^(\d+(\.\d+)?|\.\d+)([eE][-+]?\d{1,2}|m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$')
                             storageClassName:
                               description: StorageClass of the new PVC. Defaults to the default class.
                               maxLength: 253
@@ -759,14 +788,17 @@ spec:
                             - fieldPath: .size
                               message: 'size must be 256Mi or more, because an empty PostgreSQL instance needs that much:
                                 include a unit, as in 10Gi'
-                              rule: '!has(self.size) || quantity(self.size).compareTo(quantity(''256Mi'')) >= 0'
+                              rule: '!has(self.size) || !self.size.matches(r''^(\d+(\.\d+)?|\.\d+)([eE][-+]?\d{1,2}|m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$'')
+                                || quantity(self.size).compareTo(quantity(''256Mi'')) >= 0'
                           properties:
                             size:
                               description: Must fit the restored data.
                               maxLength: 32
                               minLength: 1
-                              pattern: ^(\d+(\.\d+)?|\.\d+)([eE][-+]?\d{1,2}|m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$
                               type: string
+                              x-kubernetes-validations:
+                                - message: must be a size such as 10Gi or 500Mi, without a space or a final B
+                                  rule: self.matches(r'^(\d+(\.\d+)?|\.\d+)([eE][-+]?\d{1,2}|m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$')
                             storageClassName:
                               description: Defaults to the default StorageClass.
                               maxLength: 253
@@ -777,10 +809,6 @@ spec:
                           description: Compute resources of each instance.
                           type: object
                           x-kubernetes-validations:
-                            - message: requests and limits must be Kubernetes quantities, such as 500m, 2 and 4Gi
-                              rule: (!has(self.requests) || ['cpu', 'memory', 'ephemeral-storage'].all(n, !(n in self.requests)
-                                || isQuantity(string(self.requests[n])))) && (!has(self.limits) || ['cpu', 'memory', 'ephemeral-storage'].all(n,
-                                !(n in self.limits) || isQuantity(string(self.limits[n]))))
                             - message: 'a request is above its limit: lower the request or raise the limit'
                               rule: '!has(self.requests) || !has(self.limits) || [''cpu'', ''memory'', ''ephemeral-storage''].all(n,
                                 !(n in self.requests) || !(n in self.limits) || !isQuantity(string(self.requests[n])) || !isQuantity(string(self.limits[n]))
@@ -795,18 +823,28 @@ spec:
                               maxProperties: 16
                               type: object
                               additionalProperties:
+                                allOf:
+                                  - anyOf:
+                                      - enum:
+                                          - a quantity such as 500m, 2 or 4Gi; quote a fraction, as in '0.5'
+                                      - minimum: 0
+                                        multipleOf: 1
+                                        pattern: ^(\d+(\.\d+)?|\.\d+)([eE][-+]?\d{1,2}|m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$
                                 maxLength: 32
-                                minimum: 0
-                                pattern: ^(\d+(\.\d+)?|\.\d+)([eE][-+]?\d{1,2}|m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$
                                 x-kubernetes-int-or-string: true
                             limits:
                               description: 'Resource limits, such as `cpu: 2` and `memory: 4Gi`.'
                               maxProperties: 16
                               type: object
                               additionalProperties:
+                                allOf:
+                                  - anyOf:
+                                      - enum:
+                                          - a quantity such as 500m, 2 or 4Gi; quote a fraction, as in '0.5'
+                                      - minimum: 0
+                                        multipleOf: 1
+                                        pattern: ^(\d+(\.\d+)?|\.\d+)([eE][-+]?\d{1,2}|m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$
                                 maxLength: 32
-                                minimum: 0
-                                pattern: ^(\d+(\.\d+)?|\.\d+)([eE][-+]?\d{1,2}|m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$
                                 x-kubernetes-int-or-string: true
                         scheduling:
                           description: Where the cluster's Pods run, including Jobs.
@@ -1439,7 +1477,8 @@ spec:
                             - fieldPath: .jobMemory
                               message: 'jobMemory must be at least 256Mi, the minimum for every Job: set a larger value, such
                                 as 2Gi, or remove it'
-                              rule: '!has(self.jobMemory) || quantity(self.jobMemory).compareTo(quantity(''256Mi'')) >= 0'
+                              rule: '!has(self.jobMemory) || !self.jobMemory.matches(r''^(\d+(\.\d+)?|\.\d+)([eE][-+]?\d{1,2}|m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$'')
+                                || quantity(self.jobMemory).compareTo(quantity(''256Mi'')) >= 0'
                             - fieldPath: .walArchive.store
                               message: 'walArchive.store must name an s3, gcs or azure store in stores: every instance writes
                                 to the archive, and they cannot all mount one volume'
@@ -1499,13 +1538,19 @@ spec:
                                         description: An existing bucket.
                                         maxLength: 63
                                         minLength: 3
-                                        pattern: ^[a-z0-9][-.a-z0-9]*[a-z0-9]$
                                         type: string
+                                        x-kubernetes-validations:
+                                          - message: 'must be a name in lower case, such as acme-backups, and not a URL: put
+                                              a path in prefix'
+                                            rule: self.matches(r'^[a-z0-9][-.a-z0-9]*[a-z0-9]$')
                                       prefix:
                                         description: Key prefix. Each cluster has its own folder under it.
                                         maxLength: 256
-                                        pattern: ^[-_.=a-zA-Z0-9/]*$
                                         type: string
+                                        x-kubernetes-validations:
+                                          - message: must be a folder such as databases/prod, with only letters, digits and
+                                              the characters -_.=/
+                                            rule: self.matches(r'^[-_.=a-zA-Z0-9/]*$')
                                       region:
                                         description: Defaults to `us-east-1`.
                                         maxLength: 64
@@ -1514,8 +1559,10 @@ spec:
                                       endpoint:
                                         description: Server URL. Defaults to Amazon S3.
                                         maxLength: 512
-                                        pattern: ^https?://[^/?#\s]+/?$
                                         type: string
+                                        x-kubernetes-validations:
+                                          - message: must be a URL with a scheme and without a bucket or path, such as https://storage.example.com:9000
+                                            rule: self.matches(r'^https?://[^/?#\s]+/?$')
                                       forcePathStyle:
                                         description: Uses path-style addressing. Defaults to true only if `endpoint` is set.
                                         type: boolean
@@ -1532,13 +1579,13 @@ spec:
                                             pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
                                             type: string
                                           accessKeyIdKey:
-                                            description: Key in the Secret. Defaults to `ACCESS_KEY_ID`.
+                                            description: Key in the Secret. Defaults to `ACCESS_KEY_ID`, or else `AWS_ACCESS_KEY_ID`.
                                             maxLength: 253
                                             minLength: 1
                                             pattern: ^[-._a-zA-Z0-9]+$
                                             type: string
                                           secretAccessKeyKey:
-                                            description: Key in the Secret. Defaults to `SECRET_ACCESS_KEY`.
+                                            description: Key in the Secret. Defaults to `SECRET_ACCESS_KEY`, or else `AWS_SECRET_ACCESS_KEY`.
                                             maxLength: 253
                                             minLength: 1
                                             pattern: ^[-._a-zA-Z0-9]+$
@@ -1574,13 +1621,13 @@ spec:
                                             pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
                                             type: string
                                           accessKeyIdKey:
-                                            description: Key in the Secret. Defaults to `ACCESS_KEY_ID`.
+                                            description: Key in the Secret. Defaults to `ACCESS_KEY_ID`, or else `AWS_ACCESS_KEY_ID`.
                                             maxLength: 253
                                             minLength: 1
                                             pattern: ^[-._a-zA-Z0-9]+$
                                             type: string
                                           secretAccessKeyKey:
-                                            description: Key in the Secret. Defaults to `SECRET_ACCESS_KEY`.
+                                            description: Key in the Secret. Defaults to `SECRET_ACCESS_KEY`, or else `AWS_SECRET_ACCESS_KEY`.
                                             maxLength: 253
                                             minLength: 1
                                             pattern: ^[-._a-zA-Z0-9]+$
@@ -1643,18 +1690,26 @@ spec:
                                         description: An existing bucket.
                                         maxLength: 222
                                         minLength: 3
-                                        pattern: ^[a-z0-9][-_.a-z0-9]*[a-z0-9]$
                                         type: string
+                                        x-kubernetes-validations:
+                                          - message: 'must be a name in lower case, such as acme-backups, and not a URL: put
+                                              a path in prefix'
+                                            rule: self.matches(r'^[a-z0-9][-_.a-z0-9]*[a-z0-9]$')
                                       prefix:
                                         description: Key prefix. Each cluster has its own folder under it.
                                         maxLength: 256
-                                        pattern: ^[-_.=a-zA-Z0-9/]*$
                                         type: string
+                                        x-kubernetes-validations:
+                                          - message: must be a folder such as databases/prod, with only letters, digits and
+                                              the characters -_.=/
+                                            rule: self.matches(r'^[-_.=a-zA-Z0-9/]*$')
                                       endpoint:
                                         description: Server URL. Defaults to Google's. Credentials are sent only over TLS.
                                         maxLength: 512
-                                        pattern: ^https?://[^/?#\s]+/?$
                                         type: string
+                                        x-kubernetes-validations:
+                                          - message: must be a URL with a scheme and without a bucket or path, such as https://storage.example.com:9000
+                                            rule: self.matches(r'^https?://[^/?#\s]+/?$')
                                       credentials:
                                         description: Defaults to the Pod's workload identity or the node's identity.
                                         required:
@@ -1708,24 +1763,35 @@ spec:
                                         description: The storage account.
                                         maxLength: 24
                                         minLength: 3
-                                        pattern: ^[a-z0-9]+$
                                         type: string
+                                        x-kubernetes-validations:
+                                          - message: must be the account's name in lower-case letters and digits, such as
+                                              acmebackups
+                                            rule: self.matches(r'^[a-z0-9]+$')
                                       container:
                                         description: An existing container.
                                         maxLength: 63
                                         minLength: 3
-                                        pattern: ^[a-z0-9](-?[a-z0-9])+$
                                         type: string
+                                        x-kubernetes-validations:
+                                          - message: 'must be a name in lower case, such as acme-backups, and not a URL: put
+                                              a path in prefix'
+                                            rule: self.matches(r'^[a-z0-9](-?[a-z0-9])+$')
                                       prefix:
                                         description: Name prefix. Each cluster has its own folder under it.
                                         maxLength: 256
-                                        pattern: ^[-_.=a-zA-Z0-9/]*$
                                         type: string
+                                        x-kubernetes-validations:
+                                          - message: must be a folder such as databases/prod, with only letters, digits and
+                                              the characters -_.=/
+                                            rule: self.matches(r'^[-_.=a-zA-Z0-9/]*$')
                                       endpoint:
                                         description: The account's URL. Defaults to `https://<account>.blob.core.windows.net`.
                                         maxLength: 512
-                                        pattern: ^https?://[-.:\[\]a-zA-Z0-9]+(/[a-z0-9]+)?/?$
                                         type: string
+                                        x-kubernetes-validations:
+                                          - message: must be the account's URL without a query, such as https://acmebackups.blob.core.windows.net
+                                            rule: self.matches(r'^https?://[-.:\[\]a-zA-Z0-9]+(/[a-z0-9]+)?/?$')
                                       credentials:
                                         description: Defaults to the Pod's AKS workload identity.
                                         required:
@@ -1782,8 +1848,10 @@ spec:
                                         description: Size of the PVC to create.
                                         maxLength: 32
                                         minLength: 1
-                                        pattern: ^(\d+(\.\d+)?|\.\d+)([eE][-+]?\d{1,2}|m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$
                                         type: string
+                                        x-kubernetes-validations:
+                                          - message: must be a size such as 10Gi or 500Mi, without a space or a final B
+                                            rule: self.matches(r'^(\d+(\.\d+)?|\.\d+)([eE][-+]?\d{1,2}|m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$')
                                       storageClassName:
                                         description: StorageClass of the new PVC. Defaults to the default class.
                                         maxLength: 253
@@ -1873,7 +1941,8 @@ spec:
                                 - fieldPath: .maxRate
                                   message: 'maxRate is in bytes per second and must be at least 1Mi: at a lower rate, archiving
                                     cannot keep up with writes'
-                                  rule: '!has(self.maxRate) || quantity(self.maxRate).compareTo(quantity(''1Mi'')) >= 0'
+                                  rule: '!has(self.maxRate) || !self.maxRate.matches(r''^(\d+(\.\d+)?|\.\d+)([eE][-+]?\d{1,2}|m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$'')
+                                    || quantity(self.maxRate).compareTo(quantity(''1Mi'')) >= 0'
                               properties:
                                 enabled:
                                   description: '`false` disables archiving. Changing to or from `false` causes a rolling update
@@ -1891,8 +1960,10 @@ spec:
                                     default. It must exceed the average WAL rate, or the volumes fill up.
                                   maxLength: 32
                                   minLength: 1
-                                  pattern: ^(\d+(\.\d+)?|\.\d+)([eE][-+]?\d{1,2}|m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$
                                   type: string
+                                  x-kubernetes-validations:
+                                    - message: must be a size such as 10Gi or 500Mi, without a space or a final B
+                                      rule: self.matches(r'^(\d+(\.\d+)?|\.\d+)([eE][-+]?\d{1,2}|m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$')
                                 recoveryWindowDays:
                                   description: Days for which WAL, and the base backup it needs, are kept. Defaults to 30.
                                     WAL that a backup needs is kept longer.
@@ -1934,8 +2005,10 @@ spec:
                                 MB of text. The default grows with database size, from 256Mi.
                               maxLength: 32
                               minLength: 1
-                              pattern: ^(\d+(\.\d+)?|\.\d+)([eE][-+]?\d{1,2}|m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$
                               type: string
+                              x-kubernetes-validations:
+                                - message: must be a size such as 10Gi or 500Mi, without a space or a final B
+                                  rule: self.matches(r'^(\d+(\.\d+)?|\.\d+)([eE][-+]?\d{1,2}|m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$')
                         image:
                           description: Defaults to the source cluster's image.
                           maxLength: 512
@@ -2141,8 +2214,10 @@ spec:
                           description: Defaults to 2 times a physical or 4 times a logical backup, plus 2Gi for WAL.
                           maxLength: 32
                           minLength: 1
-                          pattern: ^(\d+(\.\d+)?|\.\d+)([eE][-+]?\d{1,2}|m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$
                           type: string
+                          x-kubernetes-validations:
+                            - message: must be a size such as 10Gi or 500Mi, without a space or a final B
+                              rule: self.matches(r'^(\d+(\.\d+)?|\.\d+)([eE][-+]?\d{1,2}|m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$')
                         storageClassName:
                           description: StorageClass of the volume created for each drill. If unset, an emptyDir is used.
                           maxLength: 253
@@ -2237,8 +2312,10 @@ spec:
                           description: Defaults to 2 times a physical or 4 times a logical backup, plus 2Gi for WAL.
                           maxLength: 32
                           minLength: 1
-                          pattern: ^(\d+(\.\d+)?|\.\d+)([eE][-+]?\d{1,2}|m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$
                           type: string
+                          x-kubernetes-validations:
+                            - message: must be a size such as 10Gi or 500Mi, without a space or a final B
+                              rule: self.matches(r'^(\d+(\.\d+)?|\.\d+)([eE][-+]?\d{1,2}|m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$')
                         storageClassName:
                           description: StorageClass of the volume created for each drill. If unset, an emptyDir is used.
                           maxLength: 253
@@ -2250,8 +2327,10 @@ spec:
                     default.
                   maxLength: 32
                   minLength: 1
-                  pattern: ^(\d+(\.\d+)?|\.\d+)([eE][-+]?\d{1,2}|m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$
                   type: string
+                  x-kubernetes-validations:
+                    - message: must be a size such as 10Gi or 500Mi, without a space or a final B
+                      rule: self.matches(r'^(\d+(\.\d+)?|\.\d+)([eE][-+]?\d{1,2}|m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$')
             status:
               description: Observed state of the restore.
               type: object

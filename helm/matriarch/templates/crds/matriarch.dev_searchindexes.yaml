@@ -91,7 +91,8 @@ spec:
                 - fieldPath: .maxRetainedWal
                   message: 'maxRetainedWal must be 64Mi or more, because a healthy slot also retains WAL: include a unit,
                     as in 1Gi'
-                  rule: '!has(self.maxRetainedWal) || quantity(self.maxRetainedWal).compareTo(quantity(''64Mi'')) >= 0'
+                  rule: '!has(self.maxRetainedWal) || !self.maxRetainedWal.matches(r''^(\d+(\.\d+)?|\.\d+)([eE][-+]?\d{1,2}|m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$'')
+                    || quantity(self.maxRetainedWal).compareTo(quantity(''64Mi'')) >= 0'
               properties:
                 cluster:
                   description: The DatabaseCluster, in the same namespace.
@@ -199,8 +200,10 @@ spec:
                     to 1Gi.
                   maxLength: 32
                   minLength: 1
-                  pattern: ^(\d+(\.\d+)?|\.\d+)([eE][-+]?\d{1,2}|m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$
                   type: string
+                  x-kubernetes-validations:
+                    - message: must be a size such as 10Gi or 500Mi, without a space or a final B
+                      rule: self.matches(r'^(\d+(\.\d+)?|\.\d+)([eE][-+]?\d{1,2}|m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$')
                 suspend:
                   description: Stops the worker, and drops the slot and the publication. Resuming copies the table again.
                     Defaults to false.
