@@ -250,14 +250,14 @@ metadata:
   labels:
     {{- include "matriarch.labels" . | nindent 4 }}
 spec:
-  # The operator copies a DatabaseRole's password, and sends the credentials of a SearchIndex or Import to a URL.
+  # The operator copies a cluster's or role's password, and sends the credentials of a SearchIndex or Import to a URL.
   failurePolicy: Fail
   matchConstraints:
     resourceRules:
       - apiGroups: [matriarch.dev]
         apiVersions: ["*"]
         operations: [CREATE, UPDATE]
-        resources: [databaseroles, searchindexes, imports]
+        resources: [databaseclusters, databaseroles, searchindexes, imports]
   variables:
     # For the new and the old object, each use of a Secret: its name, then whatever decides what is sent, and where.
     - name: uses
@@ -266,6 +266,10 @@ spec:
         [s.?password.?secretKeyRef.?name.orValue(''), s.?password.?secretKeyRef.?key.orValue('password')],
         [s.?source.?secretName.orValue(''), s.?source.?key.orValue('uri')],
         [s.?passwords.?secretName.orValue('')],
+        [s.?passwords.?owner.?secretKeyRef.?name.orValue(''),
+        s.?passwords.?owner.?secretKeyRef.?key.orValue('password'), dyn('owner')],
+        [s.?passwords.?superuser.?secretKeyRef.?name.orValue(''),
+        s.?passwords.?superuser.?secretKeyRef.?key.orValue('password'), dyn('superuser')],
         [s.?target.?ca.?secretName.orValue(''), s.?target.?ca.?key.orValue('ca.crt')],
         [s.?target.?credentials.?secretName.orValue(''), s.?target.?url.orValue(''),
         s.?target.?ca.?secretName.orValue(''), s.?target.?ca.?key.orValue('ca.crt')]])

@@ -587,7 +587,11 @@ async def test_naming_a_secret_needs_permission_to_read_it(
         "--field-manager=kubectl",
     )
     rules = [
-        {"apiGroups": ["matriarch.dev"], "resources": ["databaseroles", "searchindexes"], "verbs": ["*"]},
+        {
+            "apiGroups": ["matriarch.dev"],
+            "resources": ["databaseclusters", "databaseroles", "searchindexes"],
+            "verbs": ["*"],
+        },
         {"apiGroups": [""], "resources": ["secrets"], "resourceNames": ["mine"], "verbs": ["get"]},
     ]
     kubectl.run("patch", "role", "caller", "-n", accounts, "--type=merge", "-p", json.dumps({"rules": rules}))
@@ -613,6 +617,11 @@ async def test_naming_a_secret_needs_permission_to_read_it(
             await asyncio.sleep(0.5)
     assert {submit(each) for each in (manifest("DatabaseRole"), role("mine"), index("mine"))} == {"Allow"}
     assert {submit(each) for each in (index("theirs"), index("mine", ca={"secretName": "theirs"}))} == {action}
+    for user in ("owner", "superuser"):
+        for secret, expected in (("mine", "Allow"), ("theirs", action)):
+            cluster = manifest("DatabaseCluster", {"passwords": {user: {"secretKeyRef": {"name": secret}}}})
+            cluster["metadata"]["name"] = "given-passwords"
+            assert submit(cluster) == expected
 
     for existing in (role("theirs"), index("theirs")):
         existing["metadata"]["namespace"] = accounts
