@@ -129,9 +129,11 @@ def test_split_brain_is_detected_despite_a_lost_response(fresh: Callable[[str], 
     """A writer that checks whether its upload succeeded must not accept another server's object."""
     for fault in (Fault.LATE_ERROR, Fault.LOST, Fault.STALLED, Fault.SLOW_DOWN):
         place = fresh("fetch")
+        repository = open_repository(place.proxied())
+        repository.claim()  # as the archiver does; the store then relies on conditional writes
         place.proxy.inject(1, fault, matching=lambda r: r.method == "PUT")
         with pytest.raises(Refused) as error:
-            open_repository(place.proxied()).put(SEGMENT, wal(1, 1, fill=b"other"))
+            repository.put(SEGMENT, wal(1, 1, fill=b"other"))
         assert error.value.reason == "SplitBrain"
         assert len(place.proxy.faulted) == 1
         assert_all_files_stored(place)
