@@ -219,7 +219,9 @@ async def test_password_event_is_recorded_only_after_success(monkeypatch: pytest
     orders = world(3)
     orders.settle()
     plan = decide(replace(orders.facts(), passwords=("orders-app",)), orders.now)
-    blueprint = SimpleNamespace(name="orders", namespace="prod")
+    blueprint = SimpleNamespace(
+        name="orders", namespace="prod", app_secret=APP.name, superuser_secret="orders-superuser"
+    )
     view: Any = SimpleNamespace(blueprint=blueprint, authority={"kind": "Secret"}, lease=object(), resource={})
     env: Any = SimpleNamespace(recorder=SimpleNamespace(record=record))
     assert (await execute.execute(plan, view, env))[1] is (QUOTA if refused else None)
@@ -254,7 +256,9 @@ async def _deletes_pod(monkeypatch: pytest.MonkeyPatch, present: tuple[Ref, ...]
 
     monkeypatch.setattr(actions, "_new_pod", lambda *_: {})
     monkeypatch.setattr(actions, "_begins", succeed)
-    blueprint = SimpleNamespace(name="orders", namespace="prod")
+    blueprint = SimpleNamespace(
+        name="orders", namespace="prod", app_secret=APP.name, superuser_secret="orders-superuser"
+    )
     view: Any = SimpleNamespace(
         existing={ref: {"metadata": {"uid": "u"}} for ref in present},
         facts=SimpleNamespace(taken=taken),

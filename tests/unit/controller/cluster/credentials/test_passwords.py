@@ -26,7 +26,7 @@ class World:
     """One cluster's Secrets, as the API server has them and as they were gathered."""
 
     def __init__(self, *, superuser: bool = True) -> None:
-        facts: Any = SimpleNamespace(taken=())
+        facts: Any = SimpleNamespace(instances=(), taken=())
         self.view = ClusterView({}, NOW, blueprint(), facts, {}, {})
         self.superuser(superuser)
         self.put(CA, **{"tls.key": "k"})
@@ -113,7 +113,7 @@ async def test_saved_password_is_dropped_when_foreign_secret_takes_the_name() ->
     world.put(APP, password="old")
     await world.do(KeepPasswords())
     del world.view.existing[APP]
-    world.view.facts = cast("Any", SimpleNamespace(taken=(APP,)))
+    world.view.facts = cast("Any", SimpleNamespace(instances=(), taken=(APP,)))
     assert passwords.pending_changes(world.view, (APP,)) == {"app.password": None}
     await world.do(KeepPasswords())
     await world.do(MakePassword(APP.name))
