@@ -32,7 +32,7 @@ _EARLIER_COUNTS = """
     ) counts WHERE inserted + updated + deleted > 0
 """
 _DIFFERENCES = """
-    SELECT oid, coalesce(pg_relation_filenode(oid), 0), pg_stat_get_xact_tuples_inserted(oid),
+    SELECT oid, coalesce({file}, 0), pg_stat_get_xact_tuples_inserted(oid),
            pg_stat_get_xact_tuples_updated(oid), pg_stat_get_xact_tuples_deleted(oid)
     FROM (
         SELECT relation FROM pg_locks
@@ -41,6 +41,8 @@ _DIFFERENCES = """
     ) touched(oid)
     EXCEPT SELECT unnest($1), unnest($2::oid[]), unnest($3::bigint[]), unnest($4::bigint[]), unnest($5::bigint[])
 """
+_CACHED_FILE = "pg_relation_filenode(oid)"  # Only a lock on the table guarantees that the cache is current.
+_STORED_FILE = "(SELECT relfilenode FROM pg_class c WHERE c.oid = touched.oid)"
 
 
 @dataclass(frozen=True, slots=True)
@@ -114,6 +116,7 @@ class ActivityWatch:
         self._earlier: dict[int, Activity] = {}  # for the tables whose counts did not start at zero
         self._latest: dict[int, Activity] = {}  # for every relation that the step has touched
         self._replaced: dict[int, Activity] = {}  # by the last call of `read_changes`
+        self._file_expression = _CACHED_FILE
 
     async def read_original(self, oids: Collection[int]) -> None:
         self.original = await read_definitions(self._session, oids)
@@ -130,6 +133,11 @@ class ActivityWatch:
             if oid in self.original:
                 self._latest.setdefault(oid, self._at_start(oid))
 
+    def include_all(self) -> None:
+        """Follow every table from now on, including the changes that other sessions commit."""
+        self.include(self.original)
+        self._file_expression = _STORED_FILE
+
     def touched(self) -> set[int]:
         # DDL releases its locks on the catalog at once. A direct write keeps them, and may have changed any table.
         if any(catalog in self._latest for catalog in _TABLE_CATALOGS):
@@ -140,7 +148,8 @@ class ActivityWatch:
         """Return the tables whose file or counts have changed since the last call."""
         known = list(zip(*self._latest.values(), strict=True)) or [()] * len(Activity._fields)
         self._replaced = {}
-        for oid, *values in await self._session.fetch(_DIFFERENCES, list(self._latest), *known):
+        query = _DIFFERENCES.format(file=self._file_expression)
+        for oid, *values in await self._session.fetch(query, list(self._latest), *known):
             activity = Activity(*values)
             if oid in self.original and activity != (before := self.change(oid).after):
                 self._replaced[oid] = before

@@ -13,6 +13,7 @@ from matriarch.migrations.drivers.base import Table
 from matriarch.migrations.guards.losses import Loss
 from matriarch.migrations.guards.postgresql.cascades import CascadeWatch
 from matriarch.migrations.guards.postgresql.names import find_relations
+from matriarch.migrations.guards.postgresql.other_connections import CAN_CONNECT
 from matriarch.migrations.guards.postgresql.probes import find_empty_tables
 from matriarch.migrations.guards.postgresql.reach import follow_code, with_children
 from matriarch.migrations.source import MigrationFile
@@ -20,7 +21,7 @@ from matriarch.migrations.statements import split_statements
 from matriarch.sql.server import Session
 
 _REACHES_UNNAMED_TABLES = r'(?<!DELETE )(?<!UPDATE )\bCASCADE\b|\b(DROP\s+OWNED|ALL\s+IN\s+TABLESPACE)\b|\bU&"'
-_EVENT_TRIGGER_FUNCTIONS = "SELECT evtfoid::regproc::text FROM pg_event_trigger"
+_HIDDEN_CODE = f"SELECT ARRAY(SELECT evtfoid::regproc::text FROM pg_event_trigger), {CAN_CONNECT}"  # noqa: S608
 
 
 @dataclass(slots=True)
@@ -33,6 +34,7 @@ class DeployState:
     emptied: dict[int, Loss] = field(default_factory=dict)  # by a targeted delete
     written: set[int] = field(default_factory=set)  # by the deploy, so their rows no longer show what they had
     step_warnings: list[str] = field(default_factory=list)  # not yet reported
+    can_connect: bool = False  # A statement may change tables through a second connection.
 
     async def read_side_effects(self) -> list[Loss]:
         # A rollback to a savepoint returns a table to `existing`.
@@ -45,17 +47,22 @@ async def read_deploy_state(
 ) -> DeployState:
     """Without `pending`, all tables are probed. Must run outside a transaction."""
     existing = {table.id: table for table in tables if table.id is not None}
-    reachable = await _reachable_tables(session, pending) if pending and existing else None
+    ((event_trigger_functions, can_connect),) = await session.fetch(_HIDDEN_CODE)
+    reachable = None
+    if pending and existing and not can_connect:
+        reachable = await _reachable_tables(session, pending, event_trigger_functions)
     probed = [oid for oid in existing if reachable is None or oid in reachable]
     empty = {oid: existing.pop(oid) for oid in await find_empty_tables(session, probed)}
     cascades = CascadeWatch(session)
     await cascades.start()
-    return DeployState(cascades, existing, empty)
+    return DeployState(cascades, existing, empty, can_connect=can_connect)
 
 
-async def _reachable_tables(session: Session, files: Sequence[MigrationFile]) -> set[int] | None:
+async def _reachable_tables(
+    session: Session, files: Sequence[MigrationFile], event_trigger_functions: Sequence[str]
+) -> set[int] | None:
     """Return None if the files may reach any table."""
-    parts = [name for (name,) in await session.fetch(_EVENT_TRIGGER_FUNCTIONS)]
+    parts = list(event_trigger_functions)
     for file in files:
         for statement in split_statements(file.sql, "postgresql"):
             strings_are_data = statement.match(r"(INSERT|UPDATE|COMMENT)\b")

@@ -17,8 +17,14 @@ from matriarch.migrations.guards.losses import Loss, LossKind
 from matriarch.migrations.guards.postgresql import probes
 from matriarch.migrations.guards.postgresql.activity import ActivityWatch, TableDefinition, read_definitions
 from matriarch.migrations.guards.postgresql.deploy_state import DeployState
-from matriarch.migrations.guards.postgresql.emptying import EmptyingCheck, RowsVerdict, find_truncated_in_place
+from matriarch.migrations.guards.postgresql.emptying import (
+    KEEPS_ROWS,
+    EmptyingCheck,
+    RowsVerdict,
+    find_truncated_in_place,
+)
 from matriarch.migrations.guards.postgresql.names import find_relations, possible_names
+from matriarch.migrations.guards.postgresql.other_connections import mentions_connection
 from matriarch.migrations.guards.postgresql.reach import with_children
 from matriarch.migrations.guards.postgresql.visibility import RowVisibility
 from matriarch.migrations.statements import IDENTIFIER, Statement, parse_name
@@ -79,6 +85,7 @@ class StepGuard:
         filled = await self._converted_with_values(first) if observed else []
         async with self._visibility.around(statements) as bodies, self._deploy.cascades.around(first, bodies):
             yield
+        self._deploy.can_connect |= mentions_connection(first, bodies)
         if filled:
             remaining = await self._converted_with_values(first)
             self.losses += [Loss("Values", *column) for column in filled if column not in remaining]
@@ -191,13 +198,15 @@ class StepGuard:
         if re.search(r"(?i)\bEXCEPTION\s+WHEN\b", code):  # A caught error releases locks, but its writes are counted.
             named = await find_relations(self._session, code, any_search_path=True)
             self._activity.include(await with_children(self._session, named))
-        if "dblink" in code.lower():  # Another connection to this database takes its own locks.
-            self._activity.include(self._existing)
+        if self._deploy.can_connect and not first.match(KEEPS_ROWS):  # A series of these is checked at its end.
+            self._activity.include_all()
         # This turns a generated column into data, which the catalog no longer shows once the column is dropped.
         stores_column = re.search(r"(?i)\bDROP\s+EXPRESSION\b", code)
         await self._check(statements, all_touched=bool(stores_column))
 
     async def _before_commit(self) -> None:
+        if self._deploy.can_connect:
+            self._activity.include_all()
         await self._check([_DEFERRED_TRIGGERS], all_touched=True)
 
     async def _check(self, statements: Sequence[Statement], *, all_touched: bool) -> None:
