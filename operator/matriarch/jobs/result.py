@@ -81,6 +81,7 @@ class BackupResult:
     rows: int
     physical: PhysicalResult | None = None
     folder: str | None = field(default=None, metadata=LEFT_OUT)  # set by a check: the cluster's folder in the store
+    database_count: int | None = field(default=None, metadata=LEFT_OUT)  # exact, whereas `databases` can be cut
 
     @property
     def suspect(self) -> bool:

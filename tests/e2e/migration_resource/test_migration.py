@@ -268,7 +268,7 @@ def test_a_physical_backup_is_incremental_after_the_stop_and_restores_the_last_w
 
 def test_another_database_is_migrated_as_its_owner_and_restored_alone(make_shop):
     shop = make_shop(instances=1)
-    role = resource("DatabaseRole", "author", {"cluster": "shop", "login": False})
+    role = resource("DatabaseRole", "author", {"cluster": "shop", "name": "author", "login": False})
     database = resource("Database", "preview", {"cluster": "shop", "name": "pr-7", "owner": "author"})
     for manifest in (application(1), role, database):
         shop.kubectl.apply(manifest, namespace=shop.namespace)

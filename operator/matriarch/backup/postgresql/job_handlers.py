@@ -9,6 +9,7 @@ from dataclasses import replace
 from pathlib import Path
 
 from matriarch.backup.postgresql import subscriptions
+from matriarch.backup.postgresql.databases import application_databases
 from matriarch.backup.postgresql.dump import backup
 from matriarch.backup.postgresql.load import created_roles, restore, unsaved_objects
 from matriarch.backup.postgresql.load.loader import check_object
@@ -78,7 +79,23 @@ async def _back_up(job: Job, task: BackupTask) -> Result:
         )
         opened, warnings = await backup.backup(request)
         holds = f"{opened.body.tables} tables with {opened.body.rows} rows"
-    return job.completed(f"{opened.body.name} contains {holds}.", backup=describe(store, opened), warnings=warnings)
+    described = describe(store, opened)
+    if task.incremental_only:  # A Migration restores such a backup by itself only if it has one database.
+        described = replace(described, database_count=await _count_databases(_member_server(job, task)))
+    return job.completed(f"{opened.body.name} contains {holds}.", backup=described, warnings=warnings)
+
+
+async def _count_databases(server: Server) -> int:
+    """Count as a logical backup does. A physical one's manifest omits templates, and users' tables in `postgres`."""
+    async with server.session("postgres", name="matriarch") as session:
+        return len(await application_databases(server, session))
+
+
+def _member_server(job: Job, task: BackupTask) -> Server:
+    server = job.spec.server
+    assert server is not None
+    assert task.pgdata is not None
+    return Server.from_spec(server, server.hosts[0]).at(read_member_address(Path(task.pgdata)))
 
 
 async def _sweep(job: Job, task: BackupTask) -> None:
@@ -103,7 +120,7 @@ async def _back_up_files(job: Job, task: BackupTask) -> OpenedManifest:
     return await physical.backup(
         PhysicalBackupRequest(
             store=store,
-            server=Server.from_spec(spec.server, spec.server.hosts[0]).at(read_member_address(Path(task.pgdata))),
+            server=_member_server(job, task),
             pgdata=Path(task.pgdata),
             key=keys[0] if keys else None,
             chosen=chosen,

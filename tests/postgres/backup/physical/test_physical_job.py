@@ -20,7 +20,7 @@ from matriarch.repository import catalog
 from matriarch.repository.spec import ClusterIdentity, LocalStore, StoreSpec
 from tests.postgres.backup.bed import CLUSTER, KEY, keys_in, local
 from tests.postgres.backup.physbed import physical_restore
-from tests.postgres.pgbox import Box, Member
+from tests.postgres.pgbox import Box, Member, eventually
 
 pytestmark = pytest.mark.timeout(240)
 CHOSEN = "backup-2026-03-01T02:00:00.000Z-abcdefghij"
@@ -147,3 +147,31 @@ async def test_a_member_without_a_dns_record_is_reached_at_the_address_on_its_vo
     other_name = ServerSpec(hosts=("orders-2",), port=box.port, tls=str(tmp_path / "tls"))
     assert (await job(box, one, tmp_path, system, server=other_name).run()).reason == Reason.CREDENTIALS_REFUSED
     assert (await job(box, one, tmp_path, system).run()).reason == Reason.COMPLETED
+
+
+async def test_incremental_only_job_never_takes_a_full_backup_and_survives_a_failover(
+    box: Box, tools: Path, tmp_path: Path, resolved: None
+) -> None:
+    one = await box.primary()
+    two = await box.standby(2, one)
+    await one.sql("CREATE TABLE t AS SELECT generate_series(1, 1000) AS i")
+    system = await one.value("SELECT system_identifier::text FROM pg_control_system()")
+    (tmp_path / "store").mkdir()
+
+    async def back_up(member, **options):
+        task = BackupTask(method="physical", pgdata=str(member.paths.pgdata), max_increments=6, **options)
+        return await job(box, member, tmp_path, system, backup=task).run()
+
+    refused = await back_up(one, incremental_only=True)
+    assert (refused.reason, exit_code(refused)) == (Reason.FULL_BACKUP_NEEDED, Exit.REFUSED)
+    assert not catalog.read_catalog(local(tmp_path / "store")).manifests
+
+    full = await back_up(one)
+    replayed = f"SELECT pg_last_wal_replay_lsn() >= '{full.backup.snapshot_lsn}'"
+    await eventually(lambda: two.value(replayed), "the replay of the backup")
+    await two.sql("SELECT pg_promote()")
+    await two.sql("CREATE TABLE notes ()", database="postgres", synchronous_commit="local")
+    made = await back_up(two, incremental_only=True)
+    assert made.ok, made.message
+    assert (made.backup.timeline, made.backup.physical.parent) == (2, full.backup.id)
+    assert made.backup.database_count == 2, "the table in postgres counts"

@@ -49,6 +49,11 @@ def test_an_unsafe_run_ends_before_its_deploy_starts(step, facts, reason):
     assert (plan.run.step, plan.run.error.reason, plan.action) == (MigrationStep.START_APPLICATION, reason, None)
 
 
+def test_other_databases_do_not_prevent_the_restore_of_a_named_one():
+    backup = BackupOutcome(name="b", phase=Phase.COMPLETE, databases=2)
+    assert decide(MigrationStep.BACKUP, backup=backup, restores_one_database=True).run.step is MigrationStep.DEPLOY
+
+
 @pytest.mark.parametrize(
     ("facts", "following"),
     [
