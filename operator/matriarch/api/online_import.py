@@ -114,7 +114,8 @@ class ImportSpec(Model):
     passwords: ImportPasswords | None = None
     rollback: ImportRollback | None = None
     max_retained_wal: Quantity | None = None
-    """When the import's slot retains more WAL than this, it is dropped. Defaults to 10Gi."""
+    """When the import's slot retains more WAL than this, it is dropped. Defaults to the server's
+    `max_slot_wal_keep_size` or else a fifth of the database, and at least 10Gi."""
 
     rules: ClassVar[tuple[Rule, ...]] = (
         Rule(
@@ -196,6 +197,8 @@ class ImportStatus(Status):
     lag_bytes: Int64 | None = None
     """WAL of the writable side that the other has not confirmed."""
     retained_wal_bytes: Int64 | None = None
+    retained_wal_limit_bytes: Int64 | None = None
+    """The effective `maxRetainedWal`."""
     rollback_available: bool | None = None
     verified_at: Time | None = None
     """When both sides were last found equal."""

@@ -29,6 +29,7 @@ class Config:
     target: Endpoint
     owner: str  # of the application database; empty for a further database, which keeps its own
     max_retained_bytes: int
+    scales_wal_cap: bool = False
     target_free_bytes: int | None = None
     offline: bool = False
     consent: bool = False

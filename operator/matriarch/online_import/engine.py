@@ -43,6 +43,7 @@ from matriarch.online_import.state import ENDED, ImportRun, State, create_state,
 from matriarch.online_import.status import abandoned_changes, read_status
 from matriarch.online_import.switch import settle, switch
 from matriarch.online_import.verify import accept_definitions, compare_schemas, timeline, verify
+from matriarch.online_import.wal_cap import read_wal_cap
 from matriarch.postgres.providers import LeftOut
 from matriarch.sql.server import NoDatabase, Server
 
@@ -185,16 +186,16 @@ class Importer:
 
     async def enforce_wal_cap(self) -> bool:
         """Drop a slot that retains more WAL than the cap, and return whether one was. Skip an unreachable side."""
-        cap = self._options.max_retained_bytes
         dropped = False
-        if cap is None:
+        if self._options.max_retained_bytes is None:
             return False
         for name in _SIDES:
             with contextlib.suppress(Unavailable, NoDatabase):
                 async with self._one(name) as side:
                     state = await read_state(side)
                     slot = await slot_usage(side, link_name(state, name)) if state else None
-                    if state and slot and slot.retained_bytes > cap:
+                    cap = await read_wal_cap(side, self._options) if slot else None
+                    if state and slot and cap is not None and slot.retained_bytes > cap:
                         await drop_slots(side, state)
                         dropped = True
         return dropped

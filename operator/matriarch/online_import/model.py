@@ -49,6 +49,7 @@ class Options:
     passwords: Mapping[str, str] = field(default_factory=dict, repr=False)  # for roles that the import creates
     owner: str | None = None  # The application's role on the target. Defaults to the owner of the target database.
     max_retained_bytes: int | None = None  # A slot that retains more WAL is dropped.
+    scales_wal_cap: bool = False  # That value is only the default's minimum; see wal_cap.py.
     target_free_bytes: int | None = None  # SQL cannot report this.
     target_kind: TargetKind | None = None  # The resource that declares the target. Advice then names its fields.
     timeout: float = 60.0  # Seconds to wait for a lock, an open transaction, or replication that makes no progress.
@@ -120,6 +121,7 @@ class ImportStatus:
     replicating: bool = False
     lag_bytes: int | None = None
     retained_bytes: int | None = None
+    retained_limit_bytes: int | None = None
     rollback_available: bool = False
     verified_at: str | None = None
     pause_seconds: float | None = None  # of the last cut-over or rollback

@@ -24,6 +24,7 @@ from matriarch.online_import.replication import link_name, slot_lost, slot_usage
 from matriarch.online_import.side import LOCK_CLASS, Side
 from matriarch.online_import.state import ENDED, ImportRun
 from matriarch.online_import.verify import timeline
+from matriarch.online_import.wal_cap import read_wal_cap
 from matriarch.sql.catalog import read_tables
 
 _TABLES = """
@@ -84,6 +85,7 @@ async def read_status(run: ImportRun) -> ImportStatus:
         replicating=bool(slot and slot.active_pid),
         lag_bytes=max(slot.lag_bytes, 0) if slot else None,
         retained_bytes=slot.retained_bytes if slot else None,
+        retained_limit_bytes=await read_wal_cap(run.live, run.options) if slot else None,
         rollback_available=state.rollback and slot is not None and can_return,
         verified_at=state.verified_at,
         pause_seconds=state.pause_seconds,

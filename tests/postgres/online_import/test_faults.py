@@ -97,6 +97,19 @@ async def test_failover_of_the_target(server, new_pair, synchronous):
         replica.stop()
 
 
+async def test_the_default_wal_cap_follows_the_source(pair):
+    await pair.importer().start()
+    importer = pair.importer(max_retained_bytes=1000, scales_wal_cap=True)
+    size = (await pair.source.column("SELECT pg_database_size(current_database())"))[0]
+    assert size // 10 < (await importer.status()).retained_limit_bytes <= size // 5
+    pair.target.server.stop()
+    await pair.source.execute("INSERT INTO ledger (token) SELECT generate_series(1, 100)")
+    assert not await importer.enforce_wal_cap()
+    await pair.source.execute("INSERT INTO ledger (token) SELECT generate_series(101, 50000)")
+    assert await importer.enforce_wal_cap()
+    pair.target.server.start()
+
+
 async def test_the_source_is_protected_while_the_target_is_down(pair):
     await pair.importer().start()
     pair.target.server.stop()

@@ -48,6 +48,7 @@ class ImportCredentials:
             target=await self._superuser(target, stored.target if stored else None),
             owner="" if self._further_database else fill(target.name, target.spec).owner,
             max_retained_bytes=int(quantity(spec.max_retained_wal or DEFAULT_WAL_CAP)),
+            scales_wal_cap=spec.max_retained_wal is None,
             target_free_bytes=int(quantity(target.status.volume_size or target.spec.storage.size)),
             offline=bool(spec.offline),
             consent=bool(spec.consent),

@@ -60,10 +60,11 @@ def import_gauges(status: Object, verdict: Verdict, wal_cap: str | None) -> dict
     if status["phase"] == "Finished":
         return {}
     is_blocked = verdict.standing is not Readiness.READY and verdict.reason not in PROGRESSING
+    limit = status.get("retainedWalLimitBytes") or quantity(wal_cap or DEFAULT_WAL_CAP)
     gauges = {
         "matriarch_import_blocked": is_blocked,
         "matriarch_import_lag_bytes": status.get("lagBytes"),
         "matriarch_import_retained_wal_bytes": status.get("retainedWalBytes"),
-        "matriarch_import_retained_wal_limit_bytes": quantity(wal_cap or DEFAULT_WAL_CAP),
+        "matriarch_import_retained_wal_limit_bytes": limit,
     }
     return {name: float(value) for name, value in gauges.items() if value is not None}

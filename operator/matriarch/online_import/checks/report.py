@@ -27,6 +27,7 @@ from matriarch.online_import.roles import read_roles, renamed_roles
 from matriarch.online_import.settings import check_sender_settings, check_server_settings
 from matriarch.online_import.side import Side
 from matriarch.online_import.state import ImportRun, State
+from matriarch.online_import.wal_cap import read_wal_cap
 from matriarch.postgres.providers import LeftOut
 from matriarch.postgres.version import VERSIONS
 
@@ -195,4 +196,8 @@ async def check_replication(source: Side, target: Side, options: Options, state:
         if not facts.wal_capped and options.max_retained_bytes is None:
             message = f"If replication stops, the import's slot can fill the {facts.name}'s disk with WAL."
             found.append(Finding("warning", "UncappedWal", message, "Set max_slot_wal_keep_size there."))
+    cap = await read_wal_cap(source, options)
+    if cap is not None and cap != options.max_retained_bytes and not ours.wal_capped:
+        message = f"The import's slot may retain up to {size(cap)} of WAL on the source."
+        found.append(Finding("warning", "UncappedWal", message, "If it has less free space, set spec.maxRetainedWal."))
     return found + unwatched_keys(source) + ([] if back else unwatched_keys(target))

@@ -123,6 +123,7 @@ class Worker:
     async def _supervise(self, running: RunningStep, steps: ImportSteps) -> Verdict:
         if running.name in ("check", "start", "verify"):
             is_cap_changed = running.steps.config.max_retained_bytes != steps.config.max_retained_bytes
+            is_cap_changed |= running.steps.config.scales_wal_cap != steps.config.scales_wal_cap
             if self._request.stage == DELETED or is_cap_changed:
                 running.task.cancel()
         if running.name not in ("check", "finish", "cancel") and not running.steps.router.is_holding:

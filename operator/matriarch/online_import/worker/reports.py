@@ -53,6 +53,7 @@ def status_fields(status: ImportStatus) -> dict[str, Any]:
         "progress": _progress(status) if status.phase is Phase.COPYING and status.tables else None,
         "lagBytes": status.lag_bytes,
         "retainedWalBytes": status.retained_bytes,
+        "retainedWalLimitBytes": status.retained_limit_bytes,
         "rollbackAvailable": status.rollback_available,
         "warnings": _lines(status.warnings) or None,
         "rolesWithoutPassword": _lines(status.roles_without_password) or None,

@@ -67,6 +67,7 @@ class ImportSteps:
             passwords=config.passwords,
             owner=config.owner,
             max_retained_bytes=config.max_retained_bytes,
+            scales_wal_cap=config.scales_wal_cap,
             target_free_bytes=config.target_free_bytes,
             target_kind="DatabaseCluster" if config.owner else "Database",
         )
@@ -83,7 +84,7 @@ class ImportSteps:
                 with suppress(MatriarchError, TimeoutError):
                     await self._enforce_wal_cap()
             raise
-        if (status.retained_bytes or 0) > self.config.max_retained_bytes:
+        if (status.retained_bytes or 0) > (status.retained_limit_bytes or self.config.max_retained_bytes):
             await self._enforce_wal_cap()
         return status
 
