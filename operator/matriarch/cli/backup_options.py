@@ -18,9 +18,9 @@ from matriarch.cli.options import (
     Name,
     Namespace,
     StoreOptions,
-    Timeout,
     Unencrypted,
     Wait,
+    WorkTimeout,
     Yes,
 )
 from matriarch.cli.terminal import usage
@@ -63,7 +63,7 @@ class BackupOptions(StoreOptions):
     ] = False
     namespace: Namespace = None
     wait: Wait = True
-    timeout: Timeout = 86400.0
+    timeout: WorkTimeout = None
 
 
 @dataclass(frozen=True, kw_only=True, repr=False)
@@ -167,7 +167,7 @@ class RestoreOptions(StoreOptions):
     yes: Yes = False
     namespace: Namespace = None
     wait: Wait = True
-    timeout: Timeout = 86400.0
+    timeout: WorkTimeout = None
 
     @property
     def only_database(self) -> str | None:
@@ -213,7 +213,7 @@ class DrillOptions(StoreOptions):
     allow_unencrypted: Unencrypted = False
     namespace: Namespace = None
     wait: Wait = True
-    timeout: Timeout = 86400.0
+    timeout: WorkTimeout = None
 
 
 @dataclass(frozen=True, kw_only=True, repr=False)

@@ -63,6 +63,10 @@ Unencrypted = Annotated[
 Yes = Annotated[bool, typer.Option("--yes", "-y", help="Do not ask for confirmation.")]
 Wait = Annotated[bool, typer.Option("--wait/--no-wait", help="Wait until the operation completes or fails.")]
 Timeout = Annotated[float, typer.Option("--timeout", help="Maximum time to wait, in seconds.")]
+WorkTimeout = Annotated[
+    float | None,
+    typer.Option("--timeout", help="Maximum time to wait, in seconds. By default, as long as the work advances."),
+]
 PROMOTION_TIMEOUT = 180.0
 """Seconds to wait. The operator gives up on a switchover after a minute, and a slow API server delays its report."""
 

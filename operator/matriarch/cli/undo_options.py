@@ -8,7 +8,7 @@ from typing import Annotated
 
 import typer
 
-from matriarch.cli.options import Name, Namespace, StoreOptions, Timeout
+from matriarch.cli.options import Name, Namespace, StoreOptions, WorkTimeout
 
 
 @dataclass(frozen=True, kw_only=True, repr=False)
@@ -46,5 +46,5 @@ class UndoOptions(StoreOptions):
     folder: Annotated[
         Path | None, typer.Option("--scratch", "--folder", help="Directory with space for a copy of the data.")
     ] = None
-    timeout: Timeout = 6 * 3600.0
+    timeout: WorkTimeout = None
     namespace: Namespace = None

@@ -60,6 +60,8 @@ class JobFacts:
     """How long the Pod has been pending."""
     podless: datetime | None = None
     """The Job's start time, if the Job currently has no Pod."""
+    lacks_scratch: bool = False
+    """Whether the Pod waits for a node with enough disk space."""
     out_of_memory: bool = False
     """Whether the most recently terminated Pod, or a process in it, was killed for exceeding its memory limit."""
 

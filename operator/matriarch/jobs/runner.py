@@ -11,6 +11,7 @@ import contextlib
 import enum
 import inspect
 import logging
+import os
 import pkgutil
 import signal
 from collections.abc import Callable, Mapping
@@ -25,6 +26,7 @@ from matriarch.common.error_text import safe_error_text
 from matriarch.common.errors import Corrupt, MatriarchError, Refused
 from matriarch.common.progress import ProgressTracker
 from matriarch.common.reasons import Reason
+from matriarch.common.stalls import STALL_VARIABLE, until_stalled
 from matriarch.common.throttle import Throttle
 from matriarch.jobs import spec as job_spec
 from matriarch.jobs.kinds import kind_of
@@ -70,18 +72,29 @@ class Job:
             self.stop.set()
             work.cancel()
 
+        async def end_if_stalled() -> str | None:
+            if not (seconds := os.environ.get(STALL_VARIABLE)):
+                return None
+            cause = await until_stalled(lambda: self.tracker, float(seconds))
+            on_terminate()
+            end()
+            return cause
+
         for number in (signal.SIGTERM, signal.SIGINT):
             loop.add_signal_handler(number, end)
             # The event loop still receives the signal through its wakeup descriptor. This handler also runs when the
             # loop itself is blocked on the store.
             signal.signal(number, lambda *_: on_terminate())
         reporter = asyncio.ensure_future(self._report())
+        watcher = asyncio.ensure_future(end_if_stalled())
         try:
             result = await work
             if result.ok:
                 self.tracker.step("Done")
             return result
         except asyncio.CancelledError:
+            if watcher.done() and (cause := watcher.result()):
+                return failure(spec, Refused(f"{cause}. Check the store and the server.", reason=Reason.TIMED_OUT))
             message = "The Job was stopped; this attempt left nothing behind."
             return Result(ok=False, task=spec.task, reason=Reason.CANCELLED, message=message, retryable=True)
         except MatriarchError as error:
@@ -91,6 +104,7 @@ class Job:
             message = f"{type(error).__name__}: {safe_error_text(error)}"
             return Result(ok=False, task=spec.task, reason=Reason.INTERNAL, message=message, retryable=True)
         finally:
+            watcher.cancel()
             reporter.cancel()
             await asyncio.gather(reporter, return_exceptions=True)
             for number in (signal.SIGTERM, signal.SIGINT):

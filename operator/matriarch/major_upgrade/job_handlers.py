@@ -45,7 +45,7 @@ async def rehearse(job: Job, task: UpgradeTask) -> Result:
     source = RecoverySource.of_job(job, task.copy.folder, allow_unencrypted=task.copy.allow_unencrypted)
     async with temporary_server(source.folder) as restored, temporary_server(source.folder) as upgraded:
         plan = RecoveryPlan(await open_backup(job.store, job.keys, task.copy), LATEST, None, None)
-        await restore_files(source, plan, restored)
+        await restore_files(source, plan, restored, temporary=True)
         await restored.start()
         await in_thread(restored.stop)
         warnings = await upgrade_copy(restored.data, task.source, upgraded.data, task.target)

@@ -18,7 +18,7 @@ import asyncpg
 
 from matriarch.backup.postgresql.drill.server import TemporaryServer, temporary_folder, temporary_server
 from matriarch.backup.postgresql.installed_tools import require_temporary_server, require_tool
-from matriarch.backup.postgresql.load.naming import BUILT_IN, restored_extensions
+from matriarch.backup.postgresql.load.naming import BUILT_IN
 from matriarch.backup.postgresql.load.request import RestoreRequest
 from matriarch.backup.postgresql.load.restore import restore
 from matriarch.backup.postgresql.recovery import restore as physical
@@ -30,6 +30,8 @@ from matriarch.common.database_url import is_sqlite_url
 from matriarch.common.errors import Refused
 from matriarch.common.progress import ProgressTracker
 from matriarch.common.reasons import Reason
+from matriarch.common.scratch import require_scratch
+from matriarch.common.stalls import time_limit
 from matriarch.decide.restore.pitr import LATEST
 from matriarch.jobs.spec import RestoreTask
 from matriarch.migrations.history import HISTORY_TABLES
@@ -82,7 +84,7 @@ _MIGRATING_ROLE = """
                     (SELECT min(tableowner) FROM pg_tables WHERE tablename = ANY($2)), pg_get_userbyid(datdba))
     FROM pg_database WHERE datname = current_database()
 """
-_RECOVERY_TIMEOUT = 3600  # seconds
+_RECOVERY_STALL = 3600  # seconds without progress
 _ORIGINAL = "matriarch_original"
 
 
@@ -137,6 +139,7 @@ async def restored_copy(
     opened = await asyncio.to_thread(find_trusted, store, backup, keys, allow_unencrypted, None)
     if opened.body.sqlite is not None:
         async with temporary_folder(options.scratch) as folder:
+            require_scratch(folder, opened.body.size)
             path = folder / "copy.db"
             original = folder / "original.db"
             await in_thread(lambda: unpack_checked(store, opened, path, tracker, stop))
@@ -198,7 +201,7 @@ async def _isolated_server(options: CopyOptions) -> AsyncIterator[TemporaryServe
 async def _load_logical(server: TemporaryServer, opened: OpenedManifest, request: RestoreRequest, database: str) -> str:
     database = _choose_database([each.name for each in opened.details.databases], database)
     request.tracker.step("Starting")
-    await server.start_empty(opened.body.origin.major, restored_extensions(opened.details.databases))
+    await server.start_for(opened, database)
     task = replace(request.task, databases=(database,))
     restored = await restore(replace(request, servers=[server.server], task=task))
     return restored.databases[0]  # The database postgres gets another name.
@@ -223,7 +226,7 @@ async def _load_physical(
     (server.data / "postgresql.auto.conf").write_text(recovery_settings(LATEST, None, None))
     request.tracker.step("Replaying")
     try:
-        async with asyncio.timeout(_RECOVERY_TIMEOUT):
+        async with time_limit(None, request.tracker, request.stop, stall=_RECOVERY_STALL):
             await server.start()
             await server.preload_installed()
     except TimeoutError:

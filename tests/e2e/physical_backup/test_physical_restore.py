@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import contextlib
 import random
 import time
 import uuid
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 
@@ -192,6 +194,18 @@ def test_cancelled_in_place_restore_changes_nothing(ledger: Ledger) -> None:
     wait("no copy beside the data", lambda: "restored" not in primary.run("ls", VOLUME) or None, timeout=60)
 
 
+def _write_until_refused(database: Database) -> int:
+    """Return the last number that was acknowledged."""
+    acknowledged = 0
+    deadline = time.monotonic() + TIMEOUT
+    with contextlib.suppress(Exception):
+        while time.monotonic() < deadline:
+            database.execute(f"INSERT INTO late VALUES ({acknowledged + 1})")
+            acknowledged += 1
+            time.sleep(0.2)
+    return acknowledged
+
+
 def test_in_place_recovery_restores_the_state_at_the_target_time(ledger: Ledger) -> None:
     """The cluster keeps its volumes, name and password, and the replaced data remains recoverable."""
     kubectl = ledger.kubectl
@@ -205,7 +219,10 @@ def test_in_place_recovery_restores_the_state_at_the_target_time(ledger: Ledger)
     system, primary, epoch = (
         cluster.status()["systemIdentifier"], cluster.primary, cluster.status()["leadership"]["epoch"]
     )  # fmt: skip
-    restore = one_shot(kubectl, _in_place("undo", {"time": target_time.isoformat()}), namespace, timeout=TIMEOUT)
+    cluster.database().execute("CREATE TABLE late (n int)")
+    with ThreadPoolExecutor() as pool:
+        last_write = pool.submit(_write_until_refused, cluster.database())
+        restore = one_shot(kubectl, _in_place("undo", {"time": target_time.isoformat()}), namespace, timeout=TIMEOUT)
     status = restore["status"]
     uid = restore["metadata"]["uid"]
     assert [s["name"] for s in status["steps"]] == [
@@ -228,6 +245,13 @@ def test_in_place_recovery_restores_the_state_at_the_target_time(ledger: Ledger)
     wait("a backup of the new data", lambda: holds(cluster.get(), "BackupHealthy") or None, timeout=TIMEOUT)
     base = kubectl.need("Backup", cluster.status()["backup"]["lastBackup"], namespace)
     assert (base["spec"]["method"], base["status"]["folder"]) == ("physical", folder)
+
+    target = {"cluster": "replaced", "overrides": {"instances": 1}}
+    rollback = resource("Restore", "safety", {"source": {"backup": {"name": status["safetyBackup"]}}, "target": target})
+    one_shot(kubectl, rollback, namespace, timeout=TIMEOUT)
+    replaced = Cluster(kubectl, namespace, "replaced").database()
+    assert replaced.value("SELECT max(n) FROM late") >= last_write.result() > 0
+    kubectl.delete("databasecluster", "replaced", namespace)
 
     kept = f"pgdata.before-{uid}"
     assert kept in Inside(cluster, primary).run("ls", VOLUME)

@@ -63,7 +63,7 @@ class Drill(Model):
     amcheck: Literal["structure", "heapallindexed"] | None = None
     """`structure` (default) checks all tables and indexes. `heapallindexed` also checks that every row is indexed."""
     timeout_seconds: Annotated[int, Field(ge=60, le=604_800)] | None = None
-    """Time after which a drill fails. Defaults to 14400 (4 h)."""
+    """Time after which a drill fails. By default, it fails after four hours without progress."""
     max_rate: Quantity | None = None
     """As in a Restore. Unlimited by default. Throttling counts toward `rtoSeconds` and `timeoutSeconds`."""
     resources: DrillResources | None = None

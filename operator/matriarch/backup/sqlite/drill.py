@@ -15,6 +15,7 @@ from matriarch.common.cancellation import StopFlag
 from matriarch.common.errors import Corrupt, MatriarchError, Refused
 from matriarch.common.progress import ProgressTracker, duration
 from matriarch.common.reasons import Reason
+from matriarch.common.scratch import require_scratch
 from matriarch.decide.backup.failed_checks import Depth
 from matriarch.jobs.drill_spec import DrillQuery, DrillResult, DrillTask
 from matriarch.repository import failed_checks, names
@@ -69,6 +70,7 @@ def _drill(
             reason=Reason.EMPTY_BACKUP,
         )
     with scratch_database(Path(task.folder)) as copy:
+        require_scratch(Path(task.folder), body.size)
         restore.download(store, opened, copy.file, tracker, stop)
         downloaded = time.monotonic()
         tracker.step("Comparing")

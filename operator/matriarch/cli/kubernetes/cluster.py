@@ -21,6 +21,7 @@ from matriarch.cli.terminal import Exit, ProgressNotes, ago, note, printable, sh
 from matriarch.common.condition_types import PROBLEM_WHEN_TRUE
 from matriarch.common.errors import Refused, Unavailable
 from matriarch.common.progress import size
+from matriarch.common.stalls import DAY, LONGEST
 from matriarch.decide.backup.outcome import backup_defect
 from matriarch.decide.backup.recoverable import recovery_windows
 from matriarch.decide.cluster import stale_status
@@ -435,15 +436,24 @@ async def parent_or_self(kube: Kube, namespace: str, cluster: str) -> str:
     return name if any(each["cluster"] == cluster for each in members(parent or {})) else cluster
 
 
-async def wait_for(kube: Kube, obj: Object, timeout: float) -> Object:
+async def wait_for(kube: Kube, obj: Object, timeout: float | None) -> Object:
     """Wait until a Backup or Restore completes or fails, and print its progress. Raises Unavailable on timeout."""
     kind = obj["kind"]
     meta = obj["metadata"]
     progress = ProgressNotes()
+    is_default = timeout is None
+    timeout = LONGEST if timeout is None else timeout
+    status = None
+    changed_at = time.monotonic()
     async for found in poll(kube, kind, meta["namespace"], meta["name"], timeout):
         if is_true(found, "Complete") or is_true(found, "Failed"):
             return found
         progress.update(progress_line(found))
+        if found.get("status") != status:
+            status = found.get("status")
+            changed_at = time.monotonic()
+        elif is_default and time.monotonic() - changed_at > DAY:
+            raise Unavailable(f"{kind} {meta['name']} has reported no progress for a day. It continues in Kubernetes.")
     raise Unavailable(f"{kind} {meta['name']} did not finish within {timeout:.0f} s. It continues in Kubernetes.")
 
 

@@ -13,6 +13,7 @@ from matriarch.cli.undo_options import UndoOptions
 from matriarch.cli.undo_output import show_report
 from matriarch.common.errors import Unavailable
 from matriarch.common.reasons import Reason
+from matriarch.common.stalls import time_limit
 from matriarch.jobs.live_spec import UndoReport, UndoTask
 from matriarch.sql.server import Server
 from matriarch.undo import run as engine
@@ -45,13 +46,9 @@ def undo(url: str, since: datetime, until: datetime | None, options: UndoOptions
         spec = await asyncio.to_thread(lambda: access.cluster_spec)
         source = RecoverySource(spec, keys, folder, tracker=access.tracker, stop=access.stop)
         try:
-            async with asyncio.timeout(options.timeout):
-                asyncio.get_running_loop().call_later(options.timeout, access.stop.set)  # Threads check only the flag.
+            async with time_limit(options.timeout, access.tracker, access.stop):
                 return await engine.run_task(server, source, task, samples=options.limit)
-        except TimeoutError:
-            raise Unavailable(
-                f"The --timeout of {options.timeout:g} s passed in step {access.tracker.current}; {_REPEATABLE}.",
-                reason=Reason.TIMED_OUT,
-            ) from None
+        except TimeoutError as error:
+            raise Unavailable(f"{error}; {_REPEATABLE}.", reason=Reason.TIMED_OUT) from None
 
     show_report(access.run(work(), interrupted=_REPEATABLE), options)

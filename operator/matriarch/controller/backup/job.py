@@ -11,6 +11,7 @@ from matriarch.controller.backup.store import StoreLocation
 from matriarch.controller.env import Env
 from matriarch.controller.jobs.template import job_template
 from matriarch.decide.backup.chain import MAX_INCREMENTS
+from matriarch.decide.backup.memory import backup_memory
 from matriarch.decide.backup.outcome import needs_full_backup
 from matriarch.jobs import spec as job_spec
 from matriarch.kube.client import Object
@@ -57,12 +58,13 @@ def backup_job(
     )
     max_rate = backup["spec"].get("maxRate")
     template = job_template(env, context, place, task, name=name, owner=backup, server=server, max_rate=max_rate)
-    if member is None and context.cluster is not None:
+    if context.cluster is not None:
         volume = int(quantity(context.cluster.spec.storage.size))
         compressed = status.get("compression") != "none"
-        template = replace(
-            template, memory=max(template.memory, logical_memory(volume, compressed=compressed), key=quantity)
+        needed = (
+            logical_memory(volume, compressed=compressed) if member is None else backup_memory(context.backups, volume)
         )
+        template = replace(template, memory=max(template.memory, needed, key=quantity))
     return replace(template, member=member)
 
 

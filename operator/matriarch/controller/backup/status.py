@@ -64,6 +64,11 @@ def backup_status(
     return without_none(status)
 
 
+def file_count(status: BackupStatus) -> int:
+    """Return the number of files in a physical backup, or 0."""
+    return (status.physical.files or 0) if status.physical is not None else 0
+
+
 def restored_size(status: BackupStatus) -> int:
     """Return the bytes that a restore needs, or 0 if unknown.
 

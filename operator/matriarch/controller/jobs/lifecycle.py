@@ -89,13 +89,17 @@ async def read_job(env: Env, namespace: str, name: str, owner_uid: str, now: dat
 
 
 async def clean_up(env: Env, status: JobStatus, *, delete: bool = False) -> None:
-    """Remove the Job's stuck Pods and, with `delete`, the Job itself."""
+    """Remove the Job's stuck Pods, and extend its deadline if that is due. With `delete`, remove the Job."""
     if status.manifest is None:
         return
     metadata = status.manifest["metadata"]
     await delete_stuck_pods(env, metadata["namespace"], status.stuck)
     if delete:
         await env.kube.delete("Job", metadata["namespace"], metadata["name"], uid=metadata.get("uid"))
+    elif status.extended_deadline is not None:
+        change = {"spec": {"activeDeadlineSeconds": status.extended_deadline}}
+        with contextlib.suppress(NotFound):
+            await env.kube.patch("Job", metadata["namespace"], metadata["name"], change)
 
 
 async def delete_stuck_pods(env: Env, namespace: str, pods: Iterable[Object]) -> None:

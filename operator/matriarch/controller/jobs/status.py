@@ -7,11 +7,13 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 from datetime import datetime, timedelta
 
+from matriarch.controller.jobs.deadlines import extended_deadline
 from matriarch.decide.jobs import JobFacts, JobState, Result
-from matriarch.decide.objects import has_ended, status_of
+from matriarch.decide.objects import has_ended, labels_of, status_of
 from matriarch.decide.waits import Awaited, await_job
 from matriarch.jobs import result as job_result
 from matriarch.kube.client import Object
+from matriarch.resources.jobs.drill_job import STORAGE_FIELDS
 from matriarch.resources.jobs.job import CONTAINER
 from matriarch.resources.jobs.migration_job import SOURCE_CONTAINER, TOOL_CONTAINER
 
@@ -40,6 +42,7 @@ class JobStatus:
     stuck: tuple[Object, ...] = ()
     """Terminating Pods that no kubelet is stopping."""
     report: job_result.Result | None = None
+    extended_deadline: int | None = None
 
     @property
     def active(self) -> bool:
@@ -96,6 +99,10 @@ def job_status(job: Object, pods: Iterable[Object], now: datetime) -> JobStatus:
     podless = _started(job) if not newest_first and state is JobState.ACTIVE else None
     if podless is not None:
         waiting = _no_pod_message(job, now - podless)
+    field = STORAGE_FIELDS.get(labels_of(job).get("matriarch.dev/job", ""))
+    lacks_scratch = field is not None and "Insufficient ephemeral-storage" in waiting
+    if lacks_scratch:
+        waiting = f"{waiting} If no node has the disk space for the temporary copy, set {field}.storageClassName."
     last = next((end for pod in newest_first if (end := _end(pod))), {})
     facts = JobFacts(
         name=job["metadata"]["name"],
@@ -104,12 +111,20 @@ def job_status(job: Object, pods: Iterable[Object], now: datetime) -> JobStatus:
         waiting=waiting,
         pending=pending,
         podless=podless,
+        lacks_scratch=lacks_scratch,
         out_of_memory=last.get("reason") == "OOMKilled",
     )
     report = next((found for pod in newest_first if (found := pod_result(pod)) is not None), None)
     suspended = bool((job.get("spec") or {}).get("suspend"))
     stuck = tuple(pod for pod in newest_first if is_stuck(pod, now))
-    return JobStatus(job=facts, manifest=job, suspended=suspended, stuck=stuck, report=report)
+    return JobStatus(
+        job=facts,
+        manifest=job,
+        suspended=suspended,
+        stuck=stuck,
+        report=report,
+        extended_deadline=extended_deadline(job, newest_first, now),
+    )
 
 
 def _pending(pod: Object, now: datetime) -> timedelta:

@@ -7,6 +7,7 @@ from typing import Any
 from matriarch.api.backup.stores import BackupSettings
 from matriarch.api.cluster.spec import DatabaseCluster
 from matriarch.common.errors import Refused
+from matriarch.common.stalls import LONGEST
 from matriarch.common.units import quantity
 from matriarch.controller.backup import store
 from matriarch.controller.backup.context import BackupContext
@@ -21,7 +22,7 @@ from matriarch.postgres.server_spec import ServerSpec
 from matriarch.repository import spec as repository_spec
 from matriarch.resources import names, sqlite
 from matriarch.resources.architecture import job_selector
-from matriarch.resources.jobs.job import JobTemplate, deadline
+from matriarch.resources.jobs.job import SLOW_DEADLINE, JobTemplate, deadline
 from matriarch.resources.placement import node_affinity
 from matriarch.resources.store_secrets import identity_labels, key_files
 
@@ -95,8 +96,16 @@ def job_template(
         keep=kind.starts_suspended,
         memory=memory_limit(kind.memory, cluster.spec.backup if cluster else None),
         deadline=deadline(kind.label, spec.max_rate),
+        longest_deadline=_longest_deadline(kind),
         database_cluster=cluster,
     )
+
+
+def _longest_deadline(kind: JobKind) -> int | None:
+    """The work of a Job with a store grows with the data. Others have a fixed deadline, because clients may wait."""
+    if kind.store is None:
+        return None
+    return SLOW_DEADLINE if kind.certificate == "superuser" else LONGEST  # That certificate then expires.
 
 
 def _report_target(owner: Object) -> job_spec.ProgressTarget:

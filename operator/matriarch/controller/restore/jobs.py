@@ -13,6 +13,7 @@ from matriarch.controller.jobs.template import identity, job_template, memory_li
 from matriarch.controller.restore.physical import recovery_target_of, source_wal_of
 from matriarch.controller.restore.source import RestoreSourceState
 from matriarch.controller.sqlite import litestream_restore
+from matriarch.decide.backup.memory import restore_memory
 from matriarch.decide.ha import lease_codec
 from matriarch.jobs.live_spec import UndoTask
 from matriarch.jobs.spec import RecoverTask, RestoreTask, TablesTask, VerifyTask
@@ -43,7 +44,7 @@ class RestoreJobs:
         """A new cluster has no ServiceAccount yet, so the Job then reports its progress with the source cluster's."""
         source = self.source
         assert source.place is not None
-        return job_template(
+        template = job_template(
             self.env,
             self.context,
             source.place,
@@ -56,6 +57,9 @@ class RestoreJobs:
             version=source.version,
             account=names.backup_account(source.cluster.name) if source.cluster is not None else None,
         )
+        if not source.files:
+            return template
+        return replace(template, memory=max(template.memory, restore_memory(source.files), key=quantity))
 
     def check(self, *, physical: bool) -> JobTemplate:
         """Return the read-only Job that checks that the backup exists and can reach the recovery target."""

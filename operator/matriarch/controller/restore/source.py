@@ -12,7 +12,7 @@ from matriarch.api.cluster.defaults import fill
 from matriarch.api.cluster.spec import DatabaseCluster
 from matriarch.api.restore import RecoveryTarget, Restore
 from matriarch.controller.backup import auto_archive
-from matriarch.controller.backup.status import restored_size
+from matriarch.controller.backup.status import file_count, restored_size
 from matriarch.controller.backup.store import StoreLocation, address, location_of, with_archive, with_archive_keys
 from matriarch.controller.env import Env
 from matriarch.controller.sqlite.litestream import shipping_location
@@ -57,6 +57,7 @@ class RestoreSourceState:
     physical: bool = False
     size: int = 0
     """The size of the backup's files in bytes, or 0 if unknown."""
+    files: int = 0
     shipped: bool = False
     """Whether a SQLite database is restored from its shipped changes. A Backup then only identifies the cluster."""
     ships: str | None = None
@@ -282,6 +283,7 @@ async def _from_backup(restore: Restore, name: str, env: Env) -> RestoreSourceSt
         verdict=_unfit(restore, found, source, physical=physical),
         physical=physical,
         size=restored_size(status),
+        files=file_count(status),
         place=with_archive(place, source) if physical else place,
         backup=status.backup_name,
         manifest_sha256=status.manifest_sha256,

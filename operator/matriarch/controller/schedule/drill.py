@@ -160,7 +160,7 @@ async def execute_drill_plan(
     """Create the drill's Job, and record Events for its start and end. Call this after the status is written."""
     plan = seen.plan
     active = schedule.status.drill.active if schedule.status.drill else None
-    await clean_up(env, seen.job)
+    await clean_up(env, seen.job, delete=plan.ended is not None and seen.job.active)
     if plan.begin is not None:
         message = f"A drill of Backup {plan.begin.backup} has started."
         await env.recorder.record(found, "DrillStarted", message, kind="Normal")

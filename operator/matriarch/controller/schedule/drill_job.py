@@ -9,13 +9,15 @@ from matriarch.api.backup.drill import Drill, DrillResources, DrillStorage
 from matriarch.api.backup.schedule import BackupSchedule
 from matriarch.api.backup.spec import Backup
 from matriarch.common.errors import Refused
+from matriarch.common.stalls import LONGEST
 from matriarch.common.units import quantity
 from matriarch.controller.backup import store
 from matriarch.controller.backup.context import BackupContext, beside_archive, is_base
-from matriarch.controller.backup.status import restored_size
+from matriarch.controller.backup.status import file_count, restored_size
 from matriarch.controller.backup.store import StoreLocation
 from matriarch.controller.env import Env
 from matriarch.controller.jobs.template import job_template
+from matriarch.decide.backup.memory import restore_memory
 from matriarch.jobs.drill_spec import DrillQuery, DrillTask
 from matriarch.jobs.kinds import kind_of
 from matriarch.jobs.spec import RecoveryTarget, VerifyTask
@@ -24,7 +26,7 @@ from matriarch.resources.jobs.drill_job import FOLDER, DrillJobTemplate, DrillVo
 from matriarch.resources.jobs.job import JobTemplate, job_name
 
 TIMEOUT = 14_400
-"""The default timeout of a drill, in seconds."""
+"""Seconds without progress after which a drill fails, unless it has a timeout of its own."""
 QUERY_TIMEOUT = 60
 WAL = 2 << 30
 """Extra bytes on the drill's volume for WAL, and for the growth of the data during replay."""
@@ -54,10 +56,12 @@ def drill_templates(
     drill = schedule.spec.drill or _DRILL
     parsed = Backup.model_validate(backup)
     timeout = drill.timeout_seconds or TIMEOUT
-    task = _task(drill, context, parsed, place, timeout)
+    task = _task(drill, context, parsed, place, drill.timeout_seconds or LONGEST)
     if parsed.spec.method == "physical":
         place = store.with_archive(place, context.cluster)
     made = job_template(env, context, place, task, name=name, owner=owner, max_rate=drill.max_rate)
+    if drill.timeout_seconds:
+        made = replace(made, longest_deadline=None)
     if len(made.task) > TASK_LIMIT:
         raise Refused(
             f"spec.drill.queries make the Job's payload {len(made.task)} bytes long, and the limit is "
@@ -67,7 +71,10 @@ def drill_templates(
     # No Job of a Restore has less memory than its check.
     check = VerifyTask(method=task.method, moment=RecoveryTarget() if task.method == "physical" else None)
     copy = temporary_copy(parsed, drill.storage, drill.resources, timeout)
-    return made, replace(copy, restore_memory=max(kind_of(check).memory, made.memory, key=quantity))
+    limits = [kind_of(check).memory, made.memory]
+    if task.method == "physical":
+        limits.append(copy.memory)
+    return made, replace(copy, restore_memory=max(limits, key=quantity))
 
 
 def _task(drill: Drill, context: BackupContext, backup: Backup, place: StoreLocation, timeout: int) -> DrillTask:
@@ -133,7 +140,13 @@ def temporary_copy(
 ) -> DrillJobTemplate:
     given = resources or DrillResources()
     volume = drill_volume(storage, backup)
-    return DrillJobTemplate(timeout=timeout, volume=volume, requests=given.requests or {}, limits=given.limits or {})
+    return DrillJobTemplate(
+        timeout=timeout,
+        volume=volume,
+        requests=given.requests or {},
+        limits=given.limits or {},
+        memory=restore_memory(file_count(backup.status)),
+    )
 
 
 def drill_volume(asked: DrillStorage | None, backup: Backup) -> DrillVolume:

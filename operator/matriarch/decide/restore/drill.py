@@ -22,6 +22,9 @@ from matriarch.decide.waits import WaitState, await_job
 MADE_WITHIN = timedelta(hours=1)
 """How long the API server may reject the Job before the drill fails."""
 
+SCRATCH_WITHIN = timedelta(hours=4)
+"""How long a drill waits for disk space on a node. Another drill may free it, or an autoscaler may add a node."""
+
 LOOK_EVERY = timedelta(seconds=30)
 """The requeue interval while a drill runs. The end of its Job also triggers a reconcile."""
 
@@ -194,6 +197,8 @@ def _outcome(facts: DrillFacts, active: ActiveDrill) -> tuple[bool, str, str] | 
                 "The API server did not accept the drill's Job within an hour: see the schedule's Events.",
             )
         return None
+    if job.lacks_scratch and job.pending > SCRATCH_WITHIN:
+        return False, "NoRoom", job.waiting
     awaited = await_job(job, result, "drill", facts.now, start_within=None)
     if awaited.state is WaitState.RUNNING:
         return None
@@ -222,6 +227,8 @@ def _restorable(
         return Condition("Restorable", "False", last.reason, f"{what}: {last.message}")
     if facts.asked and facts.refusal:
         return Condition("Restorable", "Unknown", "InvalidSchedule", f"spec.drill: {facts.refusal}")
+    if facts.job is not None and facts.job.lacks_scratch:
+        return Condition("Restorable", "Unknown", "NoRoom", facts.job.waiting)
     if overdue:
         was = f"{facts.fires.last:%Y-%m-%dT%H:%M:%SZ}"
         return Condition(

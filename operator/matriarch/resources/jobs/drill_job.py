@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 
+from matriarch.common import scratch
 from matriarch.common.units import quantity
 from matriarch.resources.blueprint import Object
 from matriarch.resources.containers import mount_volume
@@ -28,6 +29,14 @@ a Job once its result is in a status.
 """
 REQUESTS: Mapping[str, str] = {"cpu": "100m", "memory": "512Mi"}
 LIMITS: Mapping[str, str] = {"memory": "1Gi"}
+STORAGE_FIELDS: Mapping[str, str] = {
+    "drill": "spec.drill.storage",
+    "rehearse": "spec.rehearsal.storage",
+    "upgrade": "spec.upgradeRehearsal.storage",
+    "tables": "spec.tables.storage",
+    "undo": "spec.undo.storage",
+}
+"""By a Job's purpose, the field of its owner that configures the volume."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -49,6 +58,8 @@ class DrillJobTemplate:
     volume: DrillVolume
     requests: Mapping[str, str] = field(default_factory=dict)
     limits: Mapping[str, str] = field(default_factory=dict)
+    memory: str = LIMITS["memory"]
+    """The default limit that the backup's files call for."""
     restore_memory: str | None = None
     """The lowest memory limit among the Jobs that would restore this backup, before `jobResources` apply."""
 
@@ -56,7 +67,7 @@ class DrillJobTemplate:
 def drill_job(template: JobTemplate, drill: DrillJobTemplate) -> Object:
     """Build the Job to create. Its Pod template is never changed afterwards."""
     # A drill can wait, and must not preempt other Pods.
-    made = job(replace(template, account=None, priority_class=None))
+    made = job(replace(template, account=None, priority_class=None, deadline=drill.timeout))
     spec = made["spec"]
     spec["backoffLimit"] = RETRIES
     spec["activeDeadlineSeconds"] = drill.timeout + START_WITHIN
@@ -73,6 +84,9 @@ def drill_job(template: JobTemplate, drill: DrillJobTemplate) -> Object:
             "memory"
         ]
         container["env"].append({"name": "MATRIARCH_RESTORE_MEMORY", "value": str(int(quantity(limit)))})
+    container["env"].append({"name": scratch.FIELD_VARIABLE, "value": STORAGE_FIELDS.get(template.purpose, "storage")})
+    if drill.volume.storage_class is None:
+        container["env"].append({"name": scratch.LIMIT_VARIABLE, "value": str(int(quantity(drill.volume.size)))})
     for mount in container["volumeMounts"]:
         mount["readOnly"] = mount["name"] != "tmp"
     mount_volume(pod, {"name": "drill", **_volume(template, drill.volume)}, FOLDER)
@@ -85,7 +99,7 @@ def has_claim(made: Object) -> bool:
 
 
 def _resources(drill: DrillJobTemplate, memory: str) -> Object:
-    least = {**LIMITS, "memory": max(LIMITS["memory"], memory, key=quantity)}
+    least = {**LIMITS, "memory": max(LIMITS["memory"], drill.memory, memory, key=quantity)}
     # Omit a default request if the user set that limit, and vice versa, so that the two never conflict.
     requests = {**{k: v for k, v in REQUESTS.items() if k not in drill.limits}, **drill.requests}
     limits = {**{k: v for k, v in least.items() if k not in drill.requests}, **drill.limits}

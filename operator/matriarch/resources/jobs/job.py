@@ -15,6 +15,7 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from matriarch.api.cluster.spec import DatabaseCluster
+from matriarch.common.stalls import STALL_VARIABLE
 from matriarch.common.units import quantity
 from matriarch.decide.objects import owner_references
 from matriarch.postgres.config.preload import PRELOAD_VARIABLE, custom_libraries
@@ -50,6 +51,8 @@ SLOW_DEADLINE = 7 * DEADLINE
 """The time limit for rate-limited Jobs and for restores. A restore loads data, builds indexes and compares the result,
 which takes longer than the backup did, and a retry would have to start from the beginning.
 """
+LONGEST_DEADLINE = "matriarch.dev/longest-deadline"
+"""The annotation with the seconds up to which the controller extends a running Job's deadline."""
 FINISHED_KEPT = 3600
 """Seconds that a finished Job and its log are kept. Its result is copied to a status long before that."""
 VOLUME_KEPT = 300
@@ -115,6 +118,8 @@ class JobTemplate:
     memory: str = MEMORY
     """The memory limit."""
     deadline: int = DEADLINE
+    longest_deadline: int | None = None
+    """If set, `deadline` counts from the last progress, and this limits the total time."""
     suspended: bool = False
     keep: bool = False
     """Keep the Job until its owner is deleted, instead of removing it after a TTL."""
@@ -171,7 +176,7 @@ def job(template: JobTemplate) -> Object:
     if not template.keep:
         mounts_data = template.member or template.fills or template.sqlite_volume
         spec["ttlSecondsAfterFinished"] = VOLUME_KEPT if mounts_data else FINISHED_KEPT
-    return {
+    manifest: Object = {
         "apiVersion": "batch/v1",
         "kind": "Job",
         "metadata": {
@@ -182,6 +187,9 @@ def job(template: JobTemplate) -> Object:
         },
         "spec": spec,
     }
+    if template.longest_deadline is not None:
+        manifest["metadata"]["annotations"] = {LONGEST_DEADLINE: str(template.longest_deadline)}
+    return manifest
 
 
 def job_resources(template: JobTemplate, defaults: Object, keep: Collection[str] = ()) -> Object:
@@ -302,6 +310,8 @@ def _container(template: JobTemplate) -> Object:
         if spec.image is not None and (custom := custom_libraries(spec.parameters or {})):
             env.append({"name": PRELOAD_VARIABLE, "value": ",".join(custom)})
         env += environment(spec.env)
+    if template.longest_deadline is not None:
+        env.append({"name": STALL_VARIABLE, "value": str(template.deadline)})
     resources = {"requests": dict(template.requests), "limits": {"memory": template.memory}}
     mounts: list[Object] = [{"name": "tmp", "mountPath": "/tmp"}]  # noqa: S108 - as above
     if template.tls is not None:

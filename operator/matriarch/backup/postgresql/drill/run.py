@@ -22,7 +22,7 @@ from matriarch.backup.postgresql.drill import checks
 from matriarch.backup.postgresql.drill.recovered import RecoverySource, replay_plan, restore_files
 from matriarch.backup.postgresql.drill.server import TemporaryServer, temporary_server
 from matriarch.backup.postgresql.load import restore
-from matriarch.backup.postgresql.load.naming import default_name, restored_extensions
+from matriarch.backup.postgresql.load.naming import default_name
 from matriarch.backup.postgresql.load.request import RestoreRequest
 from matriarch.backup.postgresql.logical.postgres_database import POSTGRES
 from matriarch.backup.postgresql.recovery.plan import RecoveryPlan, plan_recovery, require_sound
@@ -31,6 +31,7 @@ from matriarch.common.cancellation import StopFlag, in_thread
 from matriarch.common.errors import Corrupt, MatriarchError, Refused
 from matriarch.common.progress import ProgressTracker
 from matriarch.common.reasons import Reason
+from matriarch.common.scratch import require_scratch
 from matriarch.decide.backup.failed_checks import Depth
 from matriarch.decide.restore.pitr import LATEST, Route
 from matriarch.jobs.drill_spec import DrillResult, DrillTask
@@ -106,6 +107,7 @@ async def _drill(
     clock.step("Checking")
     opened = await open_backup(store, source.keys, task)
     if task.method == "physical":
+        require_scratch(place.folder, opened.body.restored_size)
         plan = await in_thread(lambda: _plan(source, task, store, opened))
         wal = plan.route
         await restore_files(source, plan, place)
@@ -220,7 +222,7 @@ async def _load(
     clock = source.tracker
     stop = source.stop
     clock.step("Loading")
-    await place.start_empty(opened.body.origin.major, restored_extensions(opened.details.databases))
+    await place.start_for(opened)
     wanted = RestoreTask(
         backup=opened.body.name,
         mode="new",

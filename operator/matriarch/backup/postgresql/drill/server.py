@@ -28,18 +28,22 @@ from matriarch.backup.postgresql.drill.settings import (
     PORT,
     extension_settings,
     last_log_error,
+    lock_settings,
     settings,
     worker_settings,
 )
 from matriarch.backup.postgresql.installed_tools import find_tool, require_temporary_server
+from matriarch.backup.postgresql.load.naming import restored_extensions
 from matriarch.backup.postgresql.subprocesses import data_major
 from matriarch.common.cancellation import in_thread
 from matriarch.common.errors import Corrupt, Refused
 from matriarch.common.reasons import Reason
+from matriarch.common.scratch import require_scratch
 from matriarch.postgres.config.preload import PRELOAD_VARIABLE, libraries
 from matriarch.postgres.controldata import ControlData, parse_controldata
 from matriarch.postgres.restore_marker import origin_limits, unlogged_in_the_way
 from matriarch.postgres.session_settings import supported
+from matriarch.repository.manifest import OpenedManifest
 from matriarch.sql.reindex.databases import read_databases
 from matriarch.sql.server import Server, restore_parameters
 
@@ -76,6 +80,7 @@ class TemporaryServer:
     environment: dict[str, str] = field(default_factory=dict)
     forwards_log: bool = False  # to this process's log
     log_lines: deque[str] = field(default_factory=lambda: deque(maxlen=_LOG_LINES), repr=False)
+    _tables: int | None = None  # of the logical backup that it will load
     _process: subprocess.Popen[str] | None = None
     _log_reader: threading.Thread | None = None
 
@@ -118,6 +123,15 @@ class TemporaryServer:
             *("--auth-local=peer", "--auth-host=reject", "--data-checksums" if checksums else "--no-data-checksums"),
             major=major,
         )
+
+    async def start_for(self, opened: OpenedManifest, database: str | None = None) -> None:
+        """Start an empty server that can hold a logical backup, or one of its databases. Raises MatriarchError."""
+        databases = opened.details.databases
+        on_source = sum(each.size for each in databases if database in (None, each.name))
+        # Only a lower bound: the source may be bloated, and PostgreSQL compresses long values.
+        require_scratch(self.folder, min(opened.body.size, on_source) // 4)
+        self._tables = opened.details.tables
+        await self.start_empty(opened.body.origin.major, restored_extensions(databases))
 
     async def start_empty(self, major: int | None, extensions: Mapping[str, Collection[str]]) -> None:
         """Create and start a server for a logical backup. Raises MatriarchError."""
@@ -172,6 +186,7 @@ class TemporaryServer:
         chosen = {
             **{name: str(self.folder / name) for name in files},
             **supported(settings(str(self.sockets), control.critical["max_prepared_transactions"]), self.major),
+            **lock_settings(control.critical, self._tables),
             **origin_limits(data_major(self.data)),
             **extension_settings(extensions),
             **worker_settings(extensions, self.major),

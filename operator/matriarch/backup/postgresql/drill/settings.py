@@ -2,12 +2,18 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Collection, Mapping
 
 from matriarch.postgres.config.preload import AT_START
 
 PORT = 5432  # Used only in the socket's name. Nothing listens on this TCP port.
 _PREPARED_SPARE = 64  # Headroom for prepared transactions in the WAL, beyond the backup's setting.
+_MIN_CONNECTIONS = 20
+_MAX_CONNECTIONS = 100  # Only the work's own sessions connect, and each allowed one costs memory and a semaphore.
+_MAX_LOCKS = 600_000  # The lock table must fit in the default memory of a Job.
+_LOCKS_PER_TABLE = 20  # for its indexes, TOAST table, types and constraints
+_LOCKS_OF_UNKNOWN_SOURCE = 100_000  # as with 100 connections and max_locks_per_transaction = 1000
 
 
 def settings(socket_folder: str, prepared: int) -> Mapping[str, str]:
@@ -38,7 +44,6 @@ def settings(socket_folder: str, prepared: int) -> Mapping[str, str]:
         "hot_standby": "off",
         "max_prepared_transactions": str(prepared + _PREPARED_SPARE),
         # Use few resources, and run only the drill's own work.
-        "max_connections": "20",
         "shared_buffers": "64MB",
         "maintenance_work_mem": "64MB",
         "huge_pages": "off",
@@ -56,6 +61,22 @@ def settings(socket_folder: str, prepared: int) -> Mapping[str, str]:
         "log_line_prefix": "",
         "lc_messages": "C",
     }
+
+
+def lock_settings(source: Mapping[str, int], tables: int | None) -> dict[str, str]:
+    """Return the connection limit, and a lock table at least as large as that of `source`, from pg_control.
+
+    One transaction can use the whole table. A logical backup does not record the source's limits, so its number of
+    `tables` decides.
+    """
+    connections = min(max(source["max_connections"], _MIN_CONNECTIONS), _MAX_CONNECTIONS)
+    prepared = source["max_prepared_transactions"]
+    processes = source["max_connections"] + source["max_worker_processes"] + source["max_wal_senders"] + prepared
+    locks = source["max_locks_per_transaction"] * processes
+    if tables is not None:
+        locks = max(_LOCKS_OF_UNKNOWN_SOURCE, tables * _LOCKS_PER_TABLE)
+    per_transaction = math.ceil(min(locks, _MAX_LOCKS) / (connections + prepared + _PREPARED_SPARE))
+    return {"max_connections": str(connections), "max_locks_per_transaction": str(max(per_transaction, 64))}
 
 
 def extension_settings(extensions: Mapping[str, Collection[str]]) -> dict[str, str]:

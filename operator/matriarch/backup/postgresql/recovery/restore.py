@@ -30,6 +30,7 @@ from matriarch.common.errors import Refused, Unavailable
 from matriarch.common.files import fsync
 from matriarch.common.progress import ProgressTracker
 from matriarch.common.reasons import Reason
+from matriarch.common.scratch import require_scratch
 from matriarch.common.workers import work
 from matriarch.decide.backup.failed_checks import Depth
 from matriarch.decide.restore.pitr import LATEST, Target
@@ -55,7 +56,7 @@ class PhysicalRestoreRequest:
       `tracker.reused` reports how much was copied.
     - `alone` configures the copy so that a user can start it manually on any machine. Without it, the caller must
       supply its own settings.
-    - `temporary` skips the flush to disk, for a copy that need not survive a crash.
+    - `temporary` skips the flush to disk, for a copy that need not survive a crash. It must fit its scratch space.
     - `omitted` has the paths of relations whose main fork is restored as zeros.
     """
 
@@ -92,6 +93,9 @@ def restore(request: PhysicalRestoreRequest) -> OpenedManifest:
         )
     check_before_restore(request.store, opened.manifest, is_latest=request.backup == "latest")
     contents, sources = merge_chain(request.store, opened, request.keys)
+    if request.temporary:
+        needed = sum(file.size for file in contents.files if not _is_omitted(request, file))
+        require_scratch(request.directory.parent, needed)
     try:
         made = _make_directory(request.directory)
     except OSError as error:

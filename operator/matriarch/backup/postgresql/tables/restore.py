@@ -17,7 +17,6 @@ from matriarch.backup.postgresql.drill.recovered import RecoverySource, recovere
 from matriarch.backup.postgresql.drill.server import START_TIMEOUT, temporary_server
 from matriarch.backup.postgresql.load import disk_space
 from matriarch.backup.postgresql.load.locales import MISSING_LOCALE
-from matriarch.backup.postgresql.load.naming import restored_extensions
 from matriarch.backup.postgresql.load.request import RestoreRequest
 from matriarch.backup.postgresql.load.restore import restore
 from matriarch.backup.postgresql.recovery.plan import await_archived, plan_recovery
@@ -28,6 +27,7 @@ from matriarch.common.cancellation import in_thread
 from matriarch.common.error_text import safe_error_text
 from matriarch.common.errors import Corrupt, MatriarchError, Refused, Unavailable
 from matriarch.common.reasons import Reason
+from matriarch.common.stalls import time_limit
 from matriarch.jobs.live_spec import TablesResult
 from matriarch.jobs.spec import RestoreTask, TablesTask, WalPoint
 from matriarch.postgres.session_settings import set_sql
@@ -146,7 +146,7 @@ async def _recovered(source: RecoverySource, store: Store, task: TablesTask) -> 
     if task.moment.kind != "backup":
         origin += f", recovered to {task.moment.kind} {task.moment.value}".rstrip()
     async with recovered(source, plan) as place:
-        async with asyncio.timeout(START_TIMEOUT):
+        async with time_limit(None, source.tracker, source.stop, stall=START_TIMEOUT):
             await place.preload_installed()
         yield _RestoredBackup(place.server, task.database, origin, has_unlogged_rows=False)
 
@@ -171,10 +171,9 @@ async def _loaded(
         amcheck=False,
     )
     tracker = source.tracker
-    major = opened.body.origin.major
     async with temporary_server(source.folder) as place:
         place.overrides |= {"fsync": "off", "full_page_writes": "off"}
-        await place.start_empty(major, restored_extensions(opened.details.databases))
+        await place.start_for(opened, task.database)
         database = await _load(
             RestoreRequest(
                 store=store, servers=[place.server], keys=source.keys, task=load, tracker=tracker, stop=source.stop

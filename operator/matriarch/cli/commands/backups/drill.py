@@ -22,6 +22,8 @@ from matriarch.cli.terminal import Exit, ProgressNotes, note, show_result, warn
 from matriarch.common.cancellation import in_thread
 from matriarch.common.errors import Refused, Unavailable
 from matriarch.common.jsonclass import encode
+from matriarch.common.reasons import Reason
+from matriarch.common.stalls import DAY, LONGEST, time_limit
 from matriarch.jobs.drill_spec import DrillQuery, DrillResult, DrillTask
 from matriarch.jobs.spec import JobSpec
 from matriarch.kube.client import Kube, Object
@@ -55,14 +57,20 @@ def drill(name: str, options: DrillOptions) -> None:
         raise SystemExit(Exit.DEGRADED)
 
 
-async def _wait(kube: Kube, namespace: str, name: str, request_id: str, timeout: float) -> Mapping[str, Any]:
+async def _wait(kube: Kube, namespace: str, name: str, request_id: str, timeout: float | None) -> Mapping[str, Any]:
     """Wait for the requested drill and return its record. Raises Unavailable after `timeout` seconds."""
     progress = ProgressNotes()
+    is_default = timeout is None
+    timeout = LONGEST if timeout is None else timeout  # The operator ends a drill that stalls.
+    active_at = time.monotonic()
     async for found in poll(kube, "BackupSchedule", namespace, name, timeout):
         if (record := find_drill_record(found, request_id)) is not None:
             return record
         if active := ((found.get("status") or {}).get("drill") or {}).get("active"):
             progress.update(f"Job {active['job']} is restoring Backup {active['backup']}")
+            active_at = time.monotonic()
+        elif is_default and time.monotonic() - active_at > DAY:
+            raise Unavailable(f"The drill of {name} did not start within a day. Check that the operator is running.")
     raise Unavailable(f"The drill of {name} did not finish within {timeout:.0f} s. It continues in Kubernetes.")
 
 
@@ -99,7 +107,7 @@ def run_local_drill(context: typer.Context, options: DrillOptions) -> None:
                 for number, text in enumerate(options.query or (), 1)
             ),
             amcheck="heapallindexed" if options.heapallindexed else "structure",
-            timeout=options.timeout,
+            timeout=LONGEST if options.timeout is None else options.timeout,
             allow_unencrypted=options.allow_unencrypted,
         )
         if found.body.sqlite is not None:
@@ -112,6 +120,15 @@ def run_local_drill(context: typer.Context, options: DrillOptions) -> None:
         done = await engine.drill(whole, task, place, keys, clock, stop)
         return done, summarize_drill(done, task.method)
 
-    done, summary = terminal.run(work(), line=lambda: format_progress(clock), stop=stop.set)
+    async def limited() -> tuple[DrillResult, str]:
+        if options.timeout is not None:
+            return await work()
+        try:
+            async with time_limit(None, clock, stop):
+                return await work()
+        except TimeoutError as error:
+            raise Refused(f"{error}. Check the store and the disk.", reason=Reason.TIMED_OUT) from None
+
+    done, summary = terminal.run(limited(), line=lambda: format_progress(clock), stop=stop.set)
     warn(*clock.warnings)
     show_result(encode(done), terminal.printable(summary), as_json=options.as_json)

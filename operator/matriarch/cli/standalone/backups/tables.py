@@ -19,6 +19,7 @@ from matriarch.common.database_url import is_sqlite_url, sqlite_path
 from matriarch.common.errors import MatriarchError, Refused
 from matriarch.common.jsonclass import decode, encode
 from matriarch.common.reasons import Reason
+from matriarch.common.stalls import time_limit
 from matriarch.jobs.live_spec import TablesResult
 from matriarch.jobs.spec import RecoveryTarget, TablesTask
 from matriarch.repository.crypto.keys import Kek
@@ -71,15 +72,14 @@ def restore(to: str, names: list[str], into_schema: str, options: RestoreOptions
             tracker=tracker,
             stop=stop,
         )
-        asyncio.get_running_loop().call_later(options.timeout, stop.set)  # threads notice only the flag
         try:
-            async with asyncio.timeout(options.timeout):
+            async with time_limit(options.timeout, tracker, stop):
                 saved = database or into
                 if database is None and into != "postgres":
                     saved = await in_thread(lambda: _only_database(store, keys, task) or into)
                 return await restore_tables(live, into, source, replace(task, database=saved))
-        except TimeoutError:
-            message = f"The restore did not finish within {options.timeout:g} s. Raise --timeout."
+        except TimeoutError as error:
+            message = f"{error}, so the restore did not finish. Raise --timeout."
             raise Refused(message, reason=Reason.TIMED_OUT) from None
 
     done = access.run(work(), interrupted="either all of the tables were restored, or none")

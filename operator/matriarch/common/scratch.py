@@ -1,0 +1,41 @@
+"""Refuse a temporary copy that cannot fit into its scratch space, before any data is downloaded."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import shutil
+from pathlib import Path
+
+from matriarch.common.errors import Refused
+from matriarch.common.progress import size
+from matriarch.common.reasons import Reason
+
+FIELD_VARIABLE = "MATRIARCH_SCRATCH_FIELD"  # the field that configures a Job's scratch volume
+LIMIT_VARIABLE = "MATRIARCH_SCRATCH_BYTES"  # an emptyDir's size limit, which its file system does not show
+_COMPRESSING = ("zfs", "btrfs", "bcachefs")
+
+
+def require_scratch(folder: Path, least: int) -> None:
+    """Raise Refused (NoRoom) if `least` bytes do not fit into the existing `folder`."""
+    usage = shutil.disk_usage(folder)
+    free = min(usage.free, int(os.environ.get(LIMIT_VARIABLE) or usage.free))
+    if least <= free or not usage.total or _may_compress(folder):  # Some network file systems report no size.
+        return
+    advice = "Choose a larger directory with --scratch."
+    if field := os.environ.get(FIELD_VARIABLE):
+        advice = f"Raise {field}.size, or set {field}.storageClassName if the node's disk is too small."
+    raise Refused(
+        f"The temporary copy needs at least {size(least)}, but {folder} has {size(free)} free. {advice}",
+        reason=Reason.NO_ROOM,
+    )
+
+
+def _may_compress(folder: Path) -> bool:
+    types = {}
+    with contextlib.suppress(OSError):
+        for line in Path("/proc/self/mounts").read_text(errors="replace").splitlines():
+            _, mount_point, kind, *_ = line.split(" ")
+            types[Path(mount_point)] = kind
+    resolved = folder.resolve()
+    return next((types[path] in _COMPRESSING for path in (resolved, *resolved.parents) if path in types), False)

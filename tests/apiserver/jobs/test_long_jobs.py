@@ -1,0 +1,80 @@
+"""The deadlines, memory and scratch space of Jobs for a large database."""
+
+from matriarch.common.units import quantity
+from matriarch.decide.objects import rfc3339
+from tests.apiserver.backup_world import condition, start_backup, task
+from tests.apiserver.jobs.schedules import DRILL, start_drill
+from tests.apiserver.recovery_world import physical, source
+
+HOUR = 3600
+
+
+async def start_pod(world, job, status):
+    name = job["metadata"]["name"]
+    metadata = {"name": name, "namespace": world.namespace}
+    labels = {"batch.kubernetes.io/job-name": name}
+    await world.kube.create(
+        {"kind": "Pod", "metadata": {**metadata, "labels": labels}, "spec": job["spec"]["template"]["spec"]}
+    )
+    await world.kube.apply_status({"kind": "Pod", "metadata": metadata, "status": status}, manager="kubelet")
+    started = {"startTime": rfc3339(world.env.now())}
+    await world.kube.apply_status({"kind": "Job", "metadata": metadata, "status": started}, manager="jobs")
+
+
+def container(job):
+    return job["spec"]["template"]["spec"]["containers"][0]
+
+
+async def drill_after(world, seconds):
+    world.env.ahead[0] += seconds
+    schedule = await world.look("BackupSchedule", "hourly")
+    return schedule, (await world.jobs("drill"))[0]
+
+
+async def test_a_running_backup_outlives_its_first_deadline(world):
+    await world.credentials()
+    await world.cluster()
+    _, job = await start_backup(world)
+    await start_pod(world, job, {"phase": "Running"})
+    world.env.ahead[0] += 23 * HOUR
+    await world.look("Backup", "by-hand")
+    (job,) = await world.jobs("backup")
+    assert job["spec"]["activeDeadlineSeconds"] > 26 * HOUR
+    assert {"name": "MATRIARCH_STALL_SECONDS", "value": str(24 * HOUR)} in container(job)["env"]
+
+
+async def test_a_running_drill_outlives_its_default_timeout(world):
+    _, _, job = await start_drill(world, drill={"cron": DRILL["cron"]})
+    await start_pod(world, job, {"phase": "Running"})
+    _, job = await drill_after(world, 4 * HOUR)
+    assert min(job["spec"]["activeDeadlineSeconds"], task(job).drill.timeout) > 7 * HOUR
+
+
+async def test_a_drill_keeps_the_timeout_that_the_user_set(world):
+    _, _, job = await start_drill(world, drill={**DRILL, "timeoutSeconds": 4 * HOUR})
+    await start_pod(world, job, {"phase": "Running"})
+    _, later = await drill_after(world, 4 * HOUR)
+    assert later["spec"]["activeDeadlineSeconds"] == job["spec"]["activeDeadlineSeconds"]
+    assert task(job).drill.timeout == 4 * HOUR
+
+
+async def test_a_drill_that_fits_no_node_names_the_field(world):
+    _, _, job = await start_drill(world, drill={"cron": DRILL["cron"]})
+    message = "0/3 nodes are available: 3 Insufficient ephemeral-storage."
+    unscheduled = {"type": "PodScheduled", "status": "False", "message": message}
+    await start_pod(world, job, {"phase": "Pending", "conditions": [unscheduled]})
+    schedule, _ = await drill_after(world, 1)
+    assert condition(schedule, "Restorable") == ("Unknown", "NoRoom")
+    world.env.ahead[0] += 4 * HOUR
+    ended = (await world.look("BackupSchedule", "hourly"))["status"]["lastDrill"]
+    assert ended["reason"] == "NoRoom"
+    assert "spec.drill.storage.storageClassName" in ended["message"]
+
+
+async def test_the_memory_of_a_restore_follows_the_number_of_files(world):
+    await source(world)
+    await physical(world, "good", 2, physical={"files": 1_000_000})
+    await world.make("Restore", "back", {"source": {"backup": {"name": "good"}}, "target": {"cluster": "again"}})
+    await world.look("Restore", "back")
+    (job,) = await world.jobs("verify")
+    assert quantity(container(job)["resources"]["limits"]["memory"]) > 2 << 30

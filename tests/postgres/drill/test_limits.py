@@ -1,0 +1,64 @@
+"""Scratch space, locks and deadlines of temporary servers, with the limits scaled down."""
+
+import pytest
+
+from matriarch.common.errors import Refused
+from matriarch.jobs.drill_spec import DrillQuery
+from matriarch.repository.stores.factory import open_store
+from tests.postgres.backup.bed import Postgres, make_backup
+from tests.postgres.backup.physbed import physical_backup, physical_restore
+from tests.postgres.drill.drillbed import drill
+
+pytestmark = [pytest.mark.timeout(400), pytest.mark.parametrize("store", ["local"], indirect=True)]
+METHODS = pytest.mark.parametrize("back_up", [make_backup, physical_backup])
+
+
+@pytest.fixture
+def server(place):
+    made = Postgres(place / "limits").create()
+    try:
+        made.sql("ALTER SYSTEM SET max_locks_per_transaction = 1000", "ALTER SYSTEM SET max_connections = 60")
+        made.stop()
+        made.start()
+        made.sql(
+            "CREATE DATABASE app", "CREATE ROLE matriarch_backup LOGIN BYPASSRLS IN ROLE pg_read_all_data, pg_monitor"
+        )
+        made.sql("CREATE TABLE t AS SELECT generate_series(1, 10000) AS i", database="app")
+        yield made
+    finally:
+        made.stop()
+
+
+@METHODS
+def test_too_little_scratch_space_is_refused_with_the_field(store, server, tmp_path, monkeypatch, back_up):
+    backup = back_up(open_store(store), server)
+    monkeypatch.setenv("MATRIARCH_SCRATCH_BYTES", "1000")
+    monkeypatch.setenv("MATRIARCH_SCRATCH_FIELD", "spec.drill.storage")
+    result = drill(store, tmp_path / "drill", backup)
+    assert (result.reason, result.retryable) == ("NoRoom", False)
+    assert "spec.drill.storage.size" in result.message
+
+
+@METHODS
+def test_the_copy_has_the_locks_and_connections_of_its_source(store, server, tmp_path, back_up):
+    locks = "SELECT count(pg_advisory_xact_lock(n)) > 0 FROM generate_series(1, 60000) n"
+    connections = "SELECT current_setting('max_connections')::int >= 60"
+    queries = tuple(DrillQuery(name="limit", sql=sql, database="app") for sql in (locks, connections))
+    result = drill(store, tmp_path / "drill", back_up(open_store(store), server), queries=queries)
+    assert result.ok, result.message
+
+
+def test_a_job_that_stalls_ends_itself(store, server, tmp_path, monkeypatch):
+    backup = physical_backup(open_store(store), server)
+    monkeypatch.setenv("MATRIARCH_STALL_SECONDS", "3")
+    query = DrillQuery(name="hangs", sql="SELECT pg_sleep(20)", database="app")
+    result = drill(store, tmp_path / "drill", backup, queries=(query,))
+    assert (result.reason, result.retryable) == ("TimedOut", False)
+
+
+def test_the_files_of_a_temporary_copy_are_not_downloaded_without_space(store, server, tmp_path, monkeypatch):
+    physical_backup(open_store(store), server)
+    monkeypatch.setenv("MATRIARCH_SCRATCH_BYTES", "1000")
+    with pytest.raises(Refused, match="--scratch"):
+        physical_restore(open_store(store), tmp_path / "copy", temporary=True)
+    assert not (tmp_path / "copy").exists()
