@@ -20,9 +20,7 @@ def server(place):
         made.sql("ALTER SYSTEM SET max_locks_per_transaction = 1000", "ALTER SYSTEM SET max_connections = 60")
         made.stop()
         made.start()
-        made.sql(
-            "CREATE DATABASE app", "CREATE ROLE matriarch_backup LOGIN BYPASSRLS IN ROLE pg_read_all_data, pg_monitor"
-        )
+        made.sql("CREATE DATABASE app", "CREATE ROLE matriarch_backup LOGIN SUPERUSER")
         made.sql("CREATE TABLE t AS SELECT generate_series(1, 10000) AS i", database="app")
         yield made
     finally:

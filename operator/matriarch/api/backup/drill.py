@@ -39,7 +39,7 @@ class DrillStorage(Model):
     """Ephemeral volume of the drill's instance."""
 
     size: Quantity | None = None
-    """Defaults to 2 times a physical or 4 times a logical backup, plus 2Gi for WAL."""
+    """Defaults to 2 times a physical (3 for a Migration) or 4 times a logical backup, plus 2Gi for WAL."""
     storage_class_name: ObjectName | None = None
     """StorageClass of the volume created for each drill. If unset, an emptyDir is used."""
 

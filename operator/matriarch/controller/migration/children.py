@@ -87,7 +87,7 @@ def _rehearsal_job(
         folder=FOLDER,
     )
     settings = migration.spec.rehearsal or RehearsalSettings()
-    drill = temporary_copy(backup, settings.storage, settings.resources, DEADLINE)
+    drill = temporary_copy(backup, settings.storage, settings.resources, DEADLINE, clones=1)
     template = job_template(
         env, cluster, location, task, name=child_name(migration, run, MigrationStep.REHEARSE), owner=found
     )

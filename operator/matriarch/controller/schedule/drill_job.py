@@ -136,10 +136,10 @@ def archive_behind(context: BackupContext, backup: Object) -> int | None:
 
 
 def temporary_copy(
-    backup: Backup, storage: DrillStorage | None, resources: DrillResources | None, timeout: int
+    backup: Backup, storage: DrillStorage | None, resources: DrillResources | None, timeout: int, *, clones: int = 0
 ) -> DrillJobTemplate:
     given = resources or DrillResources()
-    volume = drill_volume(storage, backup)
+    volume = drill_volume(storage, backup, clones)
     return DrillJobTemplate(
         timeout=timeout,
         volume=volume,
@@ -149,10 +149,10 @@ def temporary_copy(
     )
 
 
-def drill_volume(asked: DrillStorage | None, backup: Backup) -> DrillVolume:
-    """Return the volume for a temporary copy of the backup."""
+def drill_volume(asked: DrillStorage | None, backup: Backup, clones: int = 0) -> DrillVolume:
+    """Return the volume for a temporary copy of the backup, and for `clones` further copies of its databases."""
     size = restored_size(backup.status)
-    needed = size * (PHYSICAL_ROOM if backup.spec.method == "physical" else LOGICAL_ROOM) + WAL
+    needed = size * (PHYSICAL_ROOM + clones if backup.spec.method == "physical" else LOGICAL_ROOM) + WAL
     return DrillVolume(
         size=(asked.size if asked else None) or str(needed),
         needed=size,
