@@ -335,7 +335,7 @@ spec:
                         - heapallindexed
                       type: string
                     timeoutSeconds:
-                      description: Time after which a drill fails. Defaults to 14400 (4 h).
+                      description: Time after which a drill fails. By default, it fails after four hours without progress.
                       maximum: 604800
                       minimum: 60
                       type: integer
@@ -380,7 +380,8 @@ spec:
                       type: object
                       properties:
                         size:
-                          description: Defaults to 2 times a physical or 4 times a logical backup, plus 2Gi for WAL.
+                          description: Defaults to 2 times a physical (3 for a Migration) or 4 times a logical backup, plus
+                            2Gi for WAL.
                           maxLength: 32
                           minLength: 1
                           type: string

@@ -3925,7 +3925,8 @@ spec:
                       type: object
                       properties:
                         size:
-                          description: Defaults to 2 times a physical or 4 times a logical backup, plus 2Gi for WAL.
+                          description: Defaults to 2 times a physical (3 for a Migration) or 4 times a logical backup, plus
+                            2Gi for WAL.
                           maxLength: 32
                           minLength: 1
                           type: string

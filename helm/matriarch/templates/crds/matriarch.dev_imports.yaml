@@ -230,7 +230,8 @@ spec:
                       minimum: 1
                       type: integer
                 maxRetainedWal:
-                  description: When the import's slot retains more WAL than this, it is dropped. Defaults to 10Gi.
+                  description: When the import's slot retains more WAL than this, it is dropped. Defaults to the server's
+                    `max_slot_wal_keep_size` or else a fifth of the database, and at least 10Gi.
                   maxLength: 32
                   minLength: 1
                   type: string
@@ -335,6 +336,10 @@ spec:
                   format: int64
                   type: integer
                 retainedWalBytes:
+                  format: int64
+                  type: integer
+                retainedWalLimitBytes:
+                  description: The effective `maxRetainedWal`.
                   format: int64
                   type: integer
                 rollbackAvailable:
