@@ -109,14 +109,14 @@ async def far_sites(box: Box, monkeypatch: pytest.MonkeyPatch, server: S3Server,
     async with two_sites(box, monkeypatch) as (home, away):
         s3 = bucket.s3
         assert s3 is not None
-        bucket = S3Store(
+        home_bucket = S3Store(
             bucket=s3.bucket, prefix=f"{s3.prefix}/home", region="us-east-1", endpoint=s3.endpoint, path_style=True
         )
-        archive = ArchiveSettings(bucket=bucket, keys=("backup-key",), max_rate=None)
+        archive = ArchiveSettings(bucket=home_bucket, keys=("backup-key",), max_rate=None)
         home.archive = archive
-        away.archive = replace(archive, bucket=replace(bucket, prefix=f"{s3.prefix}/away"))
+        away.archive = replace(archive, bucket=replace(home_bucket, prefix=f"{s3.prefix}/away"))
         system = home.api.state.system_identifier
-        followed = replace(archive, bucket=replace(bucket, prefix=f"{archive.prefix}/n/c-{system}"))
+        followed = replace(archive, bucket=replace(home_bucket, prefix=f"{archive.prefix}/n/c-{system}"))
         away.replica = replace(away.replica, archive=followed)
         sites = Far(home, away, bucket, system, folder / "keys")
         sites.mount(away)
