@@ -97,7 +97,7 @@ def result_fields(backup: result.BackupResult) -> dict[str, Any]:
         "timeline": backup.timeline,
         "systemIdentifier": backup.system_identifier,
         "postgresVersion": backup.server_version,
-        "databases": len(backup.databases) or None,
+        "databases": backup.database_count or len(backup.databases) or None,
         "tables": backup.tables if backup.physical is None else None,
         "rows": backup.rows if backup.physical is None else None,
         "physical": _physical(backup.physical) if backup.physical is not None else None,
