@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Collection, Iterator, Sequence
 from dataclasses import dataclass, replace
+from functools import partial
 from typing import Any
 
 import asyncpg
@@ -58,8 +59,7 @@ class CopyLoader(SchemaLoader):
     async def copy(self, schema: str, table: str, columns: Sequence[str] | None, rows: Iterator[bytes]) -> None:
         if schema not in self._scope.schemas or (schema, table) in self.without_rows:
             return
-        is_view = "SELECT relkind = 'm' FROM pg_class WHERE oid = to_regclass($1)"
-        if await self._session.fetchval(is_view, quote(schema, table)):  # See dump/protected_views.py.
+        if (await self._relation(schema, table)).is_materialized_view:  # See dump/protected_views.py.
             self._protected_views.append(quote(schema, table))
         else:
             await super().copy(schema, table, columns, rows)
@@ -82,7 +82,8 @@ class CopyLoader(SchemaLoader):
             pass
         elif owner := _OWNER.fullmatch(sql):
             if entry.schema or entry.kind.startswith("BLOB"):
-                await self._attempt(owner[1].replace("ALTER FOREIGN ", "ALTER ", 1) + quote(self._roles.owner))
+                sql = owner[1].replace("ALTER FOREIGN ", "ALTER ", 1) + quote(self._roles.owner)
+                await self._submit(replace(statement, sql=sql), partial(self._attempt, sql))
         elif entry.kind == "COMMENT" and entry.schema:  # Its subject may be postponed or omitted.
             self._last.append(statement)
         elif self._for_scrub and (key := _PARTITIONED_KEY.fullmatch(sql)):
@@ -133,6 +134,7 @@ class CopyLoader(SchemaLoader):
 
     async def _add_stand_in_keys(self, table: str, definition: str, real_key: str) -> None:
         """A partitioned table is always logged, so it cannot refer to an unlogged one. Its partitions can."""
+        await self._flush()
         leaves = "SELECT relid::text FROM pg_partition_tree($1::text::regclass) WHERE isleaf"
         for (leaf,) in await self._session.fetch(leaves, table):
             name = f"matriarch_scrub_{len(self.stand_in_keys)}"

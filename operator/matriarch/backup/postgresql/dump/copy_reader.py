@@ -15,8 +15,9 @@ from __future__ import annotations
 import asyncio
 import ctypes
 import time
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass
+from itertools import chain, repeat
 from typing import TypeVar
 
 import asyncpg
@@ -120,11 +121,21 @@ async def copy(
     Raises asyncpg.PostgresError, OSError or Unavailable (SourceChanged, DumpFailed). After an error the session is
     unusable and must be terminated.
     """
+    return await copy_batch(session, {statement: rows}, take, check_abort)
+
+
+async def copy_batch(
+    session: Session,
+    checksums: Mapping[str, RowChecksum],
+    take: Callable[[memoryview], None],
+    check_abort: Callable[[], None],
+) -> int:
+    """Like `copy`, for several statements in one round trip. `checksums` has one entry for each statement."""
     transport = session.transport
     if transport.is_closing():
         raise ConnectionError(_CLOSED)
     own = transport.get_protocol()
-    reader = _Reader(rows, take)
+    reader = _Reader(list(checksums.values()), take)
 
     def alive() -> None:
         check_abort()
@@ -135,24 +146,26 @@ async def copy(
             )
 
     transport.set_protocol(reader)
-    query = statement.encode() + b"\0"
+    query = "; ".join(checksums).encode() + b"\0"
     transport.write(b"Q" + (len(query) + 4).to_bytes(4, "big") + query)
-    tag = await await_with_check(reader.tag, alive)
+    tags = await await_with_check(reader.tags, alive)
     transport.set_protocol(own)
-    if tag != f"COPY {rows.rows}":
-        raise Unavailable(
-            f"Received {rows.rows} rows of a table, but the server reported {tag!r}; the backup will be retried.",
-            reason=Reason.DUMP_FAILED,
-        )
+    for rows, tag in zip(checksums.values(), chain(tags, repeat("")), strict=False):
+        if tag != f"COPY {rows.rows}":
+            raise Unavailable(
+                f"Received {rows.rows} rows of a table, but the server reported {tag!r}; the backup will be retried.",
+                reason=Reason.DUMP_FAILED,
+            )
     return reader.size
 
 
 class _Reader(asyncio.BufferedProtocol):
     """A parser for the server's response to one query, up to ReadyForQuery."""
 
-    def __init__(self, rows: RowChecksum, take: Callable[[memoryview], None]) -> None:
+    def __init__(self, checksums: Sequence[RowChecksum], take: Callable[[memoryview], None]) -> None:
         assert NATIVE is not None
-        self._rows = rows
+        self._checksums = iter(checksums)
+        self._rows = next(self._checksums)
         self._take = take
         self._native = NATIVE
         self._buffer = bytearray(_BUFFER)
@@ -163,11 +176,11 @@ class _Reader(asyncio.BufferedProtocol):
         self._held = 0  # Total bytes in the buffer.
         self._left = 0  # Bytes of a large row that have yet to arrive.
         self.size = 0  # Bytes of all rows so far.
-        self._said = ""
+        self._completed: list[str] = []
         self._error: asyncpg.PostgresError | None = None
         self.heard = time.monotonic()
-        self.tag: asyncio.Future[str] = asyncio.get_running_loop().create_future()
-        """Resolves to the command tag once the server is ready for the next query."""
+        self.tags: asyncio.Future[list[str]] = asyncio.get_running_loop().create_future()
+        """Resolves to the command tags once the server is ready for the next query."""
 
     # Callbacks for asyncio.
 
@@ -175,24 +188,24 @@ class _Reader(asyncio.BufferedProtocol):
         return self._view[self._held :]
 
     def buffer_updated(self, count: int) -> None:
-        if self.tag.done():
+        if self.tags.done():
             return
         self._held += count
         try:
             self._messages()
         except Exception as error:  # noqa: BLE001 - raised in the task that awaits the tag
-            self.tag.set_exception(error)
+            self.tags.set_exception(error)
             return
         self.heard = time.monotonic()
-        if count < _GATHER and not self.tag.done():
+        if count < _GATHER and not self.tags.done():
             time.sleep(_NAP)  # Let data accumulate, so that the next read is larger.
 
     def eof_received(self) -> None:
         self.connection_lost(None)
 
     def connection_lost(self, error: Exception | None) -> None:
-        if not self.tag.done():  # The server closes the connection after a fatal error, so prefer that error.
-            self.tag.set_exception(self._error or error or ConnectionError(_CLOSED))
+        if not self.tags.done():  # The server closes the connection after a fatal error, so prefer that error.
+            self.tags.set_exception(self._error or error or ConnectionError(_CLOSED))
 
     def _messages(self) -> None:
         """Process all complete messages in the buffer, and the part of a large row that has arrived."""
@@ -263,12 +276,13 @@ class _Reader(asyncio.BufferedProtocol):
 
     def _other(self, kind: bytes, content: bytes) -> None:
         if kind == b"C":
-            self._said = content.rstrip(b"\0").decode()
+            self._completed.append(content.rstrip(b"\0").decode())
+            self._rows = next(self._checksums, self._rows)
         elif kind == b"E":
             fields = [f.decode(errors="replace") for f in content.split(b"\0") if f]
             self._error = asyncpg.PostgresError.new({f[0]: f[1:] for f in fields})
         elif kind == b"Z":
             if self._error is not None:
                 raise self._error
-            self.tag.set_result(self._said)
+            self.tags.set_result(self._completed)
         # Other messages are ignored: CopyOutResponse, CopyDone, NoticeResponse and ParameterStatus.

@@ -10,10 +10,11 @@ from collections import defaultdict, deque
 from dataclasses import replace
 from functools import partial
 
-from matriarch.backup.postgresql.dump.copy_reader import copy
+from matriarch.backup.postgresql.dump.copy_reader import copy_batch
 from matriarch.backup.postgresql.dump.large_tables import LargeTable
 from matriarch.backup.postgresql.dump.parallel import PageRange, plan_page_ranges
 from matriarch.backup.postgresql.dump.workers import run_in_workers
+from matriarch.backup.postgresql.load.batches import MAX_STATEMENTS
 from matriarch.backup.postgresql.logical.fingerprint import find_tables
 from matriarch.backup.postgresql.logical.native import NATIVE
 from matriarch.backup.postgresql.logical.row_checksum import RowChecksum
@@ -21,6 +22,8 @@ from matriarch.common.cancellation import StopFlag, in_thread
 from matriarch.common.progress import ProgressTracker
 from matriarch.repository.manifest_body import Table
 from matriarch.sql.server import Server, Session
+
+_SMALL = 1 << 20  # bytes of a table that shares a round trip with others
 
 
 async def measure(
@@ -44,16 +47,18 @@ async def measure(
         for t in tables
         if t.columns and (found := there.get((t.schema, t.name))) and set(t.columns) <= set(found.copied_columns)
     }
-    waiting = deque(
-        await plan_page_ranges(session, [LargeTable(there[key], t.columns or ()) for key, t in wanted.items()])
-    )
+    ranges = await plan_page_ranges(session, [LargeTable(there[key], t.columns or ()) for key, t in wanted.items()])
+    small = [pages for pages in ranges if pages.size <= _SMALL]
+    waiting = deque([pages] for pages in ranges if pages.size > _SMALL)
+    waiting.extend(small[start : start + MAX_STATEMENTS] for start in range(0, len(small), MAX_STATEMENTS))
     sums: defaultdict[tuple[str, str], list[RowChecksum]] = defaultdict(list)
     before = tracker.tables_done
 
-    async def read(own: Session, stretch: PageRange) -> None:
-        rows = RowChecksum()
-        await copy(own, stretch.statement, rows, lambda _: None, stop.check)
-        sums[stretch.of.key].append(rows)
+    async def read(own: Session, batch: list[PageRange]) -> None:
+        checksums = {pages.statement: RowChecksum() for pages in batch}
+        await copy_batch(own, checksums, lambda _: None, stop.check)
+        for pages in batch:
+            sums[pages.of.key].append(checksums[pages.statement])
         tracker.tables_done = before + len(sums)
 
     connect = partial(server.session, place, name="matriarch restore")

@@ -20,6 +20,7 @@ from collections.abc import Callable, Collection, Iterator
 from dataclasses import replace
 
 from matriarch.backup.postgresql.load import extension_steps
+from matriarch.backup.postgresql.load.batches import PsqlBatches
 from matriarch.backup.postgresql.load.left_out import DumpFilter
 from matriarch.backup.postgresql.load.locales import MAY_NAME_LOCALE
 from matriarch.backup.postgresql.logical.roles import SKIP_MARKER
@@ -77,33 +78,39 @@ def rewrite_for_rows(
     A `partial` dump may lack the functions of its event triggers.
     """
     found = Statements(text)
+    batches = PsqlBatches()
     while True:
         try:
             statement = found.next()
         except Corrupt:  # Load the rest as pg_dump wrote it, which works for most databases.
+            yield batches.end()
             yield from found.rest()
             return
         if statement is None:
+            yield batches.end()
             return
         if dump_filter and dump_filter.skips(statement):
             for _ in found.rows() if _ROWS.fullmatch(statement.outline) else ():
                 pass
         elif _ROWS.fullmatch(statement.outline):
-            yield _OWN + statement.text
+            yield batches.hold(_OWN) + batches.end_with(statement.text)
             yield from found.rows()
-            yield _DUMPS
+            yield batches.hold(_DUMPS)
         elif view := _VIEW_ROWS.fullmatch(statement.sql):
+            yield batches.end()
             yield from _fill_view(view[1].decode(), found)
         elif _ATTACH.match(statement.outline):
-            yield _OWN + statement.text + _DUMPS
+            yield batches.hold(_OWN) + batches.end_with(statement.text) + batches.hold(_DUMPS)
         elif "timescaledb" in extensions and (replacement := extension_steps.rewrite_foreign_key(statement)):
-            yield replacement
+            yield batches.end() + replacement
         else:
             if adapt_locales and MAY_NAME_LOCALE.search(statement.sql):
                 adapted = adapt_locales(statement.sql.decode("latin-1")).encode("latin-1")
                 statement = replace(statement, text=statement.comments + adapted)
             sql = _rewrite_definition(statement.portable(), settings, partial)
-            yield dump_filter.if_present(statement, sql) if dump_filter else sql
+            if dump_filter:
+                sql = dump_filter.if_present(statement, sql)
+            yield batches.add(statement.outline, sql)
 
 
 def _fill_view(view: str, statements: Statements) -> Iterator[bytes]:

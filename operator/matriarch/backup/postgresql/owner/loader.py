@@ -1,16 +1,23 @@
-"""Run a dump's statements in one session, so that the result can be compared with the manifest before the commit."""
+"""Run a dump's statements in one session, so that the result can be compared with the manifest before the commit.
+
+Statements are sent in batches. A batch that fails is rolled back, and its statements then run one at a time, each with
+its own retries and warnings.
+"""
 
 from __future__ import annotations
 
 import asyncio
 import re
 from collections import defaultdict
-from collections.abc import AsyncIterator, Collection, Iterable, Iterator, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Iterable, Iterator, Sequence
+from dataclasses import dataclass
+from functools import partial
 
 import asyncpg
 
+from matriarch.backup.postgresql.load.batches import MAX_STATEMENTS, can_batch
 from matriarch.backup.postgresql.load.errors import without_row_values
-from matriarch.backup.postgresql.load.locales import TargetLocales
+from matriarch.backup.postgresql.load.locales import MAY_NAME_LOCALE, TargetLocales
 from matriarch.backup.postgresql.owner.entries import DumpStatement, identifiers, read_statements
 from matriarch.backup.postgresql.owner.plan import LoadAction, RestoreScope, action_for
 from matriarch.common.error_text import safe_error_text
@@ -21,13 +28,26 @@ from matriarch.sql.server import Session
 
 _UNRESOLVED = (asyncpg.UndefinedFunctionError, asyncpg.UndefinedTableError, asyncpg.UndefinedObjectError)
 _TRANSIENT = ("08", "40", "53", "55P03", "57")  # SQLSTATEs that are no reason to skip a statement
-_WRITABLE = """
-    SELECT c.oid <> ALL ($3::oid[]) AND c.relkind <> 'm' AND pg_has_role(c.relowner, 'USAGE')
-    FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace WHERE (n.nspname, c.relname) = ($1, $2)
+_RELATIONS = """
+    SELECT n.nspname, c.relname, c.relkind = 'm',
+           c.oid <> ALL ($1::oid[]) AND c.relkind <> 'm' AND pg_has_role(c.relowner, 'USAGE')
+    FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace WHERE c.relkind NOT IN ('i', 'I', 't')
 """
 _NAMED = 20  # items per warning
 _SKIPPED = "Not restored, because they belong to another role, an extension or the whole database"
 _REASSIGNED = "The restoring role now owns the objects of these roles, because it cannot act as them"
+
+
+@dataclass(frozen=True, slots=True)
+class _Relation:
+    is_materialized_view: bool = False
+    is_writable: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class _Queued:
+    sql: str
+    run_alone: Callable[[], Awaitable[object]]
 
 
 class SchemaLoader:
@@ -49,12 +69,16 @@ class SchemaLoader:
         self._search_path = settings.for_rows()["search_path"]
         self._missing_roles = set(missing_roles)
         self._untouched = untouched
+        self._relations: dict[tuple[str | None, str], _Relation] | None = None
+        self._batch: list[_Queued] = []
+        self._has_path_for_rows = False
         self._last: list[DumpStatement] = []
         self._owners: list[str] = []
         self._notes: defaultdict[str, list[str]] = defaultdict(list)
         self.created_roles: list[str] = []
 
     async def load(self, text: Iterable[bytes | memoryview]) -> None:
+        await self._flush()
         await self._session.execute(adopt_sql(self._settings.for_rows() | {"search_path": ""}))
         statements = read_statements(text)
         while (statement := await asyncio.to_thread(next, statements, None)) is not None:
@@ -66,6 +90,7 @@ class SchemaLoader:
                     schema = statement.entry.schema or ""
                     table = statement.entry.name
                 await self.copy(schema, table, columns, statement.rows)
+        await self._flush()
 
     async def copy(self, schema: str, table: str, columns: Sequence[str] | None, rows: Iterator[bytes]) -> None:
         async def pieces() -> AsyncIterator[bytes]:
@@ -74,10 +99,12 @@ class SchemaLoader:
 
         if schema not in self._scope.schemas:
             return
-        if await self._session.fetchval(_WRITABLE, schema, table, self._untouched):
-            await self._set_path(self._search_path)  # See load/search_path.py.
+        if (await self._relation(schema, table)).is_writable:
+            if self._batch or not self._has_path_for_rows:
+                await self._flush()
+                await self._set_path(self._search_path)  # See load/search_path.py.
+                self._has_path_for_rows = True
             await self._session.copy_to_table(table, schema_name=schema, columns=columns, source=pieces())
-            await self._set_path("")
         elif await asyncio.to_thread(sum, map(len, rows)) > len(b"\\.\n"):
             self._notes[_SKIPPED].append(f"rows of {schema}.{table}")
 
@@ -85,11 +112,14 @@ class SchemaLoader:
         """Run the postponed statements and `more`, and return the warnings of the whole load."""
         own_settings = set_sql({**TEXT_OUTPUT, "search_path": ""})
         for statement in self._last:
-            if is_refresh := statement.sql.startswith("REFRESH "):
+            if statement.sql.startswith("REFRESH "):
+                await self._flush()
                 await self._session.execute(adopt_sql(self._settings.of_roles(statement.entry.owner)))
-            await self._try(statement.sql)
-            if is_refresh:
+                await self._try(statement.sql)
                 await self._session.execute(own_settings)
+            else:
+                await self._submit(statement, partial(self._try, statement.sql))
+        await self._flush()
         await self._session.execute(own_settings)
         for sql in (*self._owners, *more):
             await self._try(sql)
@@ -102,15 +132,16 @@ class SchemaLoader:
 
     async def _execute(self, statement: DumpStatement) -> None:
         match action_for(statement, self._scope):
+            case LoadAction.RUN if statement.sql.startswith("SELECT pg_catalog.setval("):
+                await self._set_sequence(statement)
             case LoadAction.RUN:
-                await self._run(statement)
+                await self._submit(statement, partial(self._run, statement))
             case LoadAction.TRY:
-                await self._try(statement.sql)
+                await self._submit(statement, partial(self._try, statement.sql))
             case LoadAction.TRY_LAST:
                 self._last.append(statement)
             case LoadAction.SET_OWNER:
-                if await self._attempt(statement.sql):  # The new owner may not have CREATE on the schema yet.
-                    self._owners.append(statement.sql)
+                await self._submit(statement, partial(self._set_owner, statement.sql))
             case LoadAction.REPORT_SKIPPED:
                 self._notes[_SKIPPED].append(str(statement.entry))
             case LoadAction.REPORT_OWNER:
@@ -121,14 +152,53 @@ class SchemaLoader:
             case LoadAction.IGNORE:
                 pass
 
+    async def _submit(self, statement: DumpStatement, run_alone: Callable[[], Awaitable[object]]) -> None:
+        """Add the statement to the batch, or run it now. Call `_flush` before any other use of the session."""
+        sql = statement.sql
+        if sql.startswith(("CREATE ", "ALTER ")):
+            self._relations = None
+        if not can_batch(statement.outline, len(sql)) or MAY_NAME_LOCALE.search(sql.encode()):
+            await self._flush()
+            await run_alone()
+            return
+        self._batch.append(_Queued(sql, run_alone))
+        if len(self._batch) == MAX_STATEMENTS:
+            await self._flush()
+
+    async def _flush(self) -> None:
+        """Return to the dump's search path, and run the batch."""
+        if self._has_path_for_rows:
+            await self._set_path("")
+            self._has_path_for_rows = False
+        batch = self._batch
+        self._batch = []
+        if len(batch) > 1 and await self._in_savepoint(";\n".join(queued.sql for queued in batch)) is None:
+            return
+        for queued in batch:
+            await queued.run_alone()
+
+    async def _relation(self, schema: str | None, name: str) -> _Relation:
+        if self._relations is None:
+            await self._flush()
+            rows = await self._session.fetch(_RELATIONS, self._untouched)
+            self._relations = {(row[0], row[1]): _Relation(row[2], row[3]) for row in rows}
+        return self._relations.get((schema, name), _Relation())
+
+    async def _set_sequence(self, statement: DumpStatement) -> None:
+        """A rollback would not undo this on an existing sequence."""
+        entry = statement.entry
+        if (await self._relation(entry.schema, entry.name)).is_writable:
+            await self._submit(statement, partial(self._run, statement))
+        else:
+            self._notes[_SKIPPED].append(str(entry))
+
+    async def _set_owner(self, sql: str) -> None:
+        if await self._attempt(sql):  # The new owner may not have CREATE on the schema yet.
+            self._owners.append(sql)
+
     async def _run(self, statement: DumpStatement) -> None:
         sql = await self._locales.adapt_sql(statement.sql)
-        entry = statement.entry
-        if sql.startswith("SELECT pg_catalog.setval("):  # A rollback would not undo this on an existing sequence.
-            if not await self._session.fetchval(_WRITABLE, entry.schema, entry.name, self._untouched):
-                self._notes[_SKIPPED].append(str(entry))
-                return
-        elif sql.startswith("CREATE FUNCTION "):  # See replaced.check_dependents.
+        if sql.startswith("CREATE FUNCTION "):  # See replaced.check_dependents.
             sql = sql.replace("CREATE", "CREATE OR REPLACE", 1)
         elif oid := statement.created_large_object:
             unlink = "SELECT lo_unlink(oid) FROM pg_largeobject_metadata WHERE oid = $1"
@@ -155,14 +225,18 @@ class SchemaLoader:
 
     async def _attempt(self, sql: str) -> asyncpg.PostgresError | None:
         """Run a statement in a savepoint and return its error. Create the roles that it needs, if that is permitted."""
+        error = await self._in_savepoint(sql)
+        if isinstance(error, asyncpg.UndefinedObjectError) and await self._create_grantees(sql):
+            return await self._attempt(sql)
+        return error
+
+    async def _in_savepoint(self, sql: str) -> asyncpg.PostgresError | None:
         try:
             await self._session.execute(f"SAVEPOINT attempt; {sql}; RELEASE attempt")
         except asyncpg.PostgresError as error:
             if str(getattr(error, "sqlstate", "")).startswith(_TRANSIENT):
                 raise
             await self._session.execute("ROLLBACK TO attempt; RELEASE attempt")
-            if isinstance(error, asyncpg.UndefinedObjectError) and await self._create_grantees(sql):
-                return await self._attempt(sql)
             return error
         return None
 

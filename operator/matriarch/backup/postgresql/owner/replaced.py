@@ -9,6 +9,7 @@ from collections.abc import Collection, Sequence
 from dataclasses import dataclass
 
 from matriarch.backup.postgresql.databases import REPLACED
+from matriarch.backup.postgresql.load.batches import MAX_STATEMENTS
 from matriarch.backup.postgresql.load.target import names_for
 from matriarch.backup.postgresql.owner.privileges import revoke_schema_grants
 from matriarch.common.errors import Refused
@@ -68,11 +69,12 @@ _CATALOG_LOCKS = 100
 
 # A copy must not depend on a type or collation that is about to be dropped. OIDs from 16384 are user-defined.
 _COLUMNS = """
-    SELECT c.relname, c.relrowsecurity, array_to_string(array(
+    SELECT n.nspname, c.relname, c.relrowsecurity, array_to_string(array(
         SELECT format(CASE WHEN greatest(atttypid, attcollation) < 16384 THEN '%I'
                            ELSE '%1$I::text COLLATE "default" AS %1$I' END, attname)
         FROM pg_attribute WHERE attrelid = c.oid AND attnum > 0 AND NOT attisdropped ORDER BY attnum), ', ')
-    FROM pg_class c WHERE c.oid = $1 AND c.relkind = 'r'
+    FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
+    WHERE c.oid = ANY ($1) AND c.relkind = 'r' ORDER BY c.oid
 """
 # A bytea is smaller than a large object can be, so each row has 1 MiB. The mode 262144 opens for reading.
 _LARGE_OBJECTS = """
@@ -154,13 +156,19 @@ async def keep_rows(
         await session.execute(f"CREATE SCHEMA {quote(name)}")
         await session.execute(f"COMMENT ON SCHEMA {quote(name)} IS {literal(REPLACED + restore_id)}")
         await revoke_schema_grants(session, name)  # A provider's event trigger may have added some.
-    async with all_rows_visible(session, {table.oid for table in tables}):
-        for table in tables:
-            for name, protected, columns in await session.fetch(_COLUMNS, table.oid):
-                rows = f"SELECT {columns} FROM ONLY {table.identity}"  # noqa: S608 - quoted by the server
-                await _copy(session, quote(kept[table.schema], name), rows, protected=protected)
+    oids = [table.oid for table in tables]
+    statements = []
+    for schema, name, protected, columns in await session.fetch(_COLUMNS, oids):
+        copy = quote(kept[schema], name)
+        statements.append(f"CREATE TABLE {copy} AS SELECT {columns} FROM ONLY {quote(schema, name)}")  # noqa: S608
+        if protected:
+            statements.append(_protect_sql(copy))
+    async with all_rows_visible(session, oids):
+        await _execute_all(session, statements)
     if overwritten:
-        await _copy(session, quote(kept["large_objects"], "large_objects"), _LARGE_OBJECTS, overwritten, protected=True)
+        copy = quote(kept["large_objects"], "large_objects")
+        await session.execute(f"CREATE TABLE {copy} AS {_LARGE_OBJECTS}", overwritten)
+        await session.execute(_protect_sql(copy))
     return tuple(sorted(kept.values()))
 
 
@@ -180,12 +188,16 @@ async def _check_can_keep(session: Session) -> None:
     )
 
 
-async def _copy(session: Session, table: str, query: str, *arguments: object, protected: bool) -> None:
-    await session.execute(f"CREATE TABLE {table} AS {query}", *arguments)
-    if protected:  # Members of pg_read_all_data need no grant.
-        await session.execute(f"ALTER TABLE {table} ENABLE ROW LEVEL SECURITY")
+def _protect_sql(table: str) -> str:
+    """Members of pg_read_all_data need no grant."""
+    return f"ALTER TABLE {table} ENABLE ROW LEVEL SECURITY"
 
 
 async def drop(session: Session, objects: Sequence[SchemaObject]) -> None:
-    for item in objects:
-        await session.execute(f"DROP {item.kind.removesuffix(' object')} IF EXISTS {item.identity} CASCADE")
+    statements = [f"DROP {item.kind.removesuffix(' object')} IF EXISTS {item.identity} CASCADE" for item in objects]
+    await _execute_all(session, statements)
+
+
+async def _execute_all(session: Session, statements: Sequence[str]) -> None:
+    for start in range(0, len(statements), MAX_STATEMENTS):
+        await session.execute("; ".join(statements[start : start + MAX_STATEMENTS]))

@@ -41,7 +41,7 @@ def read(raw: bytes, cuts: Sequence[int], take: Callable[[bytes], None], checksu
     """Feed a reader chunks that end at `cuts`, and return the command tag. `checksum` accumulates the rows."""
 
     async def run() -> str:
-        reader = copy_reader._Reader(checksum or RowChecksum(), lambda text: take(bytes(text)))
+        reader = copy_reader._Reader([checksum or RowChecksum()], lambda text: take(bytes(text)))
         edges = sorted({*(c % (len(raw) + 1) for c in cuts), len(raw)})
         start = 0
         for edge in edges:
@@ -52,7 +52,8 @@ def read(raw: bytes, cuts: Sequence[int], take: Callable[[bytes], None], checksu
                 buffer[: len(chunk)] = chunk
                 reader.buffer_updated(len(chunk))
                 start += len(chunk)
-        return await asyncio.wait_for(reader.tag, 1)
+        (tag,) = await asyncio.wait_for(reader.tags, 1)
+        return tag
 
     return asyncio.run(run())
 
@@ -141,11 +142,11 @@ def test_fatal_error_is_raised_when_connection_closes() -> None:
     raw = message(b"H") + message(b"d", b"r\n") + message(b"E", b"SFATAL\0C57P01\0Mterminating connection\0\0")
 
     async def run() -> None:
-        reader = copy_reader._Reader(RowChecksum(), lambda _: None)
+        reader = copy_reader._Reader([RowChecksum()], lambda _: None)
         reader.get_buffer(-1)[: len(raw)] = raw
         reader.buffer_updated(len(raw))
         reader.eof_received()
-        await reader.tag
+        await reader.tags
 
     with pytest.raises(asyncpg.AdminShutdownError):
         asyncio.run(run())
@@ -220,9 +221,9 @@ def test_consumer_error_propagates() -> None:
 @pytest.mark.parametrize("error", [None, ConnectionResetError("reset")])
 def test_lost_connection_is_not_treated_as_end_of_rows(error: Exception | None) -> None:
     async def run() -> None:
-        reader = copy_reader._Reader(RowChecksum(), lambda _: None)
+        reader = copy_reader._Reader([RowChecksum()], lambda _: None)
         reader.connection_lost(error)
-        await reader.tag
+        await reader.tags
 
     with pytest.raises(ConnectionError):
         asyncio.run(run())

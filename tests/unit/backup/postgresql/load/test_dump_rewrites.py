@@ -9,7 +9,8 @@ from matriarch.sql.application import (
 
 
 def rewritten(sql, *extensions):
-    return b"".join(rewrite_for_rows(iter([memoryview(sql.encode())]), ApplicationSettings(), extensions)).decode()
+    script = b"".join(rewrite_for_rows(iter([memoryview(sql.encode())]), ApplicationSettings(), extensions)).decode()
+    return script.replace("\\;\n;", ";")  # the end of a batch
 
 
 @pytest.mark.parametrize("table", ["TABLE ONLY public.t", 'FOREIGN TABLE ONLY public."a (b"'])

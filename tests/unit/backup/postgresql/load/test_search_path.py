@@ -46,7 +46,7 @@ DUMP = b"""SELECT pg_catalog.set_config('search_path', '', false);
 CREATE FUNCTION public.f() RETURNS text LANGUAGE sql AS $$
 COPY public.t (i) FROM stdin;
 $$;
-CREATE TABLE public.t (i integer);
+CREATE VIEW public.v AS SELECT 1;
 """
 ROWS = b"COPY public.t (i) FROM stdin;\n" + b"1\n" * 5000 + b"\\.\n"
 
@@ -57,7 +57,7 @@ def test_search_path_applies_only_to_rows(size: int) -> None:
     pieces = (memoryview(text[at : at + size]) for at in range(0, len(text), size))
     assert (
         b"".join(rewrite_for_rows(pieces, ApplicationSettings()))
-        == DUMP + b"RESET search_path;\n" + ROWS + b"SET search_path = '';\n" + DUMP
+        == DUMP + b"RESET search_path\\;\n" + ROWS + b"SET search_path = ''\\;\n;\n" + DUMP
     )
 
 
@@ -78,3 +78,24 @@ def test_unparsable_dump_is_loaded_unchanged() -> None:
         )
         == text
     )
+
+
+TABLE = b"CREATE TABLE public.t (i integer);\n"
+PARTITIONED = b"CREATE TABLE public.p (i integer) PARTITION BY LIST (i);\n"
+KEY = b"ALTER TABLE ONLY public.t ADD CONSTRAINT k FOREIGN KEY (i) REFERENCES public.p(i);\n"
+
+
+@pytest.mark.parametrize(
+    ("dump", "requests"),
+    [
+        (TABLE * 50, 1),
+        (TABLE * 51, 2),
+        (TABLE + b"SET standard_conforming_strings = on;\n" + TABLE, 3),
+        (TABLE + KEY * 3, 1),
+        (PARTITIONED + KEY * 3, 4),
+    ],
+    ids=["full batch", "two batches", "setting", "keys", "keys to partitions"],
+)
+def test_definitions_share_requests(dump: bytes, requests: int) -> None:
+    script = b"".join(rewrite_for_rows(iter([memoryview(dump)]), ApplicationSettings()))
+    assert script.count(b";") - script.count(b"\\;") == requests
