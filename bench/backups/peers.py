@@ -189,7 +189,7 @@ class Bed:
         speed = [f"--compress-type={codec}", *([] if level is None else [f"--compress-level={level}"])]
         name = f"pgBackRest {codec} {'default' if level is None else level}"
         jobs = f"--process-max={self.jobs}"
-        backup = self.pgbackrest_backup(f"{name}, physical", "theirs", "--type=full", *speed, jobs)
+        backup = self.pgbackrest_backup(f"{name}, physical", "theirs", "--type=full", "--repo1-bundle", *speed, jobs)
         restore = self.pgbackrest_restore(f"{name}, restore", "theirs")
         self.emptied("theirs")
         return backup, restore

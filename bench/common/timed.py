@@ -45,15 +45,17 @@ print(json.dumps([os.waitstatus_to_exitcode(status), took, usage.ru_utime + usag
 """
 
 
-def timed(name: str, words: Sequence[str], env: Mapping[str, str] | None = None) -> Run:
-    """Run and measure a program, passing its stderr through. Raises SystemExit if it fails."""
+def timed(
+    name: str, words: Sequence[str], env: Mapping[str, str] | None = None, *, exit_codes: Sequence[int] = (0,)
+) -> Run:
+    """Run and measure a program, passing its stderr through. Raises SystemExit for other `exit_codes`."""
     os.sync()  # do not charge this run for the previous run's dirty pages
     done = subprocess.run(
         [sys.executable, "-I", "-S", "-c", _STARTER, *words],
         env={**os.environ, **(env or {})}, stdout=subprocess.PIPE, check=True,
     )  # fmt: skip
     code, seconds, cpu, peak = json.loads(done.stdout)
-    if code:
+    if code not in exit_codes:
         sys.exit(f"{name} failed with {code}; see its output above")
     run = Run(name, seconds, cpu, peak << 10)
     print(f"{name}: {run.seconds:.1f} s, {run.cpu:.1f} CPU s, {run.peak >> 20} MiB", file=sys.stderr, flush=True)
