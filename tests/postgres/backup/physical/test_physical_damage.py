@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import dataclasses
 import random
 import shutil
 from collections.abc import Callable
@@ -10,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from dev.servers.s3 import S3Server
-from matriarch.backup.postgresql.basebackup import pack_plan
+from matriarch.backup.postgresql.basebackup import pack_plan, pack_reader
 from matriarch.backup.postgresql.recovery import restore, unpacking
 from matriarch.common.cancellation import StopFlag
 from matriarch.common.errors import Corrupt, MatriarchError, Refused
@@ -144,6 +145,16 @@ def test_swapped_packs_and_objects_of_another_backup_are_refused(store: Store, t
     assert first.name in str(refused(store, tmp_path / "data", "ObjectCorrupt"))
     shutil.copy(next(other.glob("map.*")), next(first.parent.glob("map.*")))
     assert "map.json" in str(refused(store, tmp_path / "data", "ObjectCorrupt"))
+
+
+def test_restore_does_not_clear_a_wrong_piece_digest_that_verify_found(source, tmp_path, monkeypatch):
+    store = local(tmp_path / "store")
+    piece = pack_reader.Piece
+    monkeypatch.setattr(pack_reader, "Piece", lambda **fields: dataclasses.replace(piece(**fields), sha256="0" * 64))
+    physical_backup(store, source)
+    with pytest.raises(Corrupt, match="SHA-256 of"):
+        verify(store, "latest", (KEY,))
+    refused(store, tmp_path / "data", "ObjectCorrupt", backup=catalog.find(store, "latest").body.id)
 
 
 def test_restore_needs_the_right_key(store: Store, tmp_path: Path) -> None:

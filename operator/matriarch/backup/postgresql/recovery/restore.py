@@ -101,9 +101,11 @@ def restore(request: PhysicalRestoreRequest) -> OpenedManifest:
     except OSError as error:
         raise _write_error(request, error) from error
     reads_everything = request.reuse is None and not request.omitted
+    # A successful restore clears a failed check, so it must then compare every digest, as that check did.
+    has_failed = failed_checks.read_failure(request.store, opened.manifest) is not None
     try:
         with failed_checks.recording(request.store, opened.manifest, Depth.READ, is_complete=reads_everything):
-            _fill(request, contents, sources)
+            _fill(request, contents, sources, hash_decrypted=has_failed)
     except OSError as error:
         _empty(request.directory, made)
         raise _write_error(request, error) from error
@@ -172,7 +174,9 @@ def _is_omitted(request: PhysicalRestoreRequest, file: File) -> bool:
     return file.path.partition(".")[0] in request.omitted  # A relation's later segments end in .1, .2 and so on.
 
 
-def _fill(request: PhysicalRestoreRequest, contents: FileMap, sources: Sequence[SourcePack]) -> None:
+def _fill(
+    request: PhysicalRestoreRequest, contents: FileMap, sources: Sequence[SourcePack], *, hash_decrypted: bool
+) -> None:
     root = request.directory
     tracker = request.tracker
     if request.omitted:
@@ -188,7 +192,9 @@ def _fill(request: PhysicalRestoreRequest, contents: FileMap, sources: Sequence[
         if not file.pieces or _is_omitted(request, file):
             file_writer.create(root, file)
     with reuse.opened(request.reuse) as old:
-        read_packs(request.store, sources, request.workers, tracker, request.stop, root, old)
+        read_packs(
+            request.store, sources, request.workers, tracker, request.stop, root, old, hash_decrypted=hash_decrypted
+        )
     tracker.step("Finishing")
     _restore_metadata(root, contents)
     how = (request.target, request.restore_command, request.timeline)

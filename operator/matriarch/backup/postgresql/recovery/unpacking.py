@@ -1,4 +1,4 @@
-"""Read packs and verify all their digests, either to restore the files or only to check a backup."""
+"""Read packs and verify them, either to restore the files or only to check a backup."""
 
 from __future__ import annotations
 
@@ -113,8 +113,14 @@ def read_packs(
     stop: StopFlag,
     root: Path | None = None,
     old: reuse.ExistingDirectory | None = None,
+    *,
+    hash_decrypted: bool = True,
 ) -> None:
-    """Read the packs in `workers` threads and verify every digest. With `root`, write the pieces to files under it."""
+    """Read and verify the packs in `workers` threads. With `root`, write the pieces to files under it.
+
+    Without `hash_decrypted`, the pieces of an encrypted pack are not hashed. Decryption has authenticated them, and the
+    digest of the stored pack is still compared.
+    """
     lock = threading.Lock()
 
     def write(piece: Piece, place: Destination) -> file_writer.Writer:
@@ -145,7 +151,7 @@ def read_packs(
             place = source.places.get(piece.at)
             return write(piece, place) if root is not None and place is not None else None
 
-        flow = _Flow(source.pack, source.pieces, writer)
+        flow = _Flow(source.pack, source.pieces, writer, hashes=hash_decrypted or source.sealing.dek is None)
         try:
             for data in read_object(store, source.pack, source.sealing, "pack"):
                 stop.check()
@@ -171,8 +177,14 @@ class _Flow:
     """Split the content of a pack into its pieces, and verify and write each one."""
 
     def __init__(
-        self, pack: Pack, pieces: tuple[tuple[File, Piece], ...], writer: Callable[[Piece], file_writer.Writer | None]
+        self,
+        pack: Pack,
+        pieces: tuple[tuple[File, Piece], ...],
+        writer: Callable[[Piece], file_writer.Writer | None],
+        *,
+        hashes: bool,
     ) -> None:
+        self._hashes = hashes
         self._pack = pack
         self._make = writer
         self._pieces: Iterator[tuple[File, Piece]] = iter(pieces)
@@ -189,7 +201,8 @@ class _Flow:
             _, piece = self._now
             part = data[: piece.size - self._done]
             data = data[len(part) :]
-            self._digest.update(part)
+            if self._hashes:
+                self._digest.update(part)
             if self._writer is not None:
                 self._writer.write(part, self._done)
             self._done += len(part)
@@ -208,7 +221,7 @@ class _Flow:
     def _end(self) -> None:
         assert self._now is not None
         file, piece = self._now
-        if self._digest.hexdigest() != piece.sha256:
+        if self._hashes and self._digest.hexdigest() != piece.sha256:
             raise damaged_object_error(self._pack.path, f"the SHA-256 of {file.path} does not match the backup")
         self.close()
         self._now = None
