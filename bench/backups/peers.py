@@ -12,6 +12,7 @@ import shutil
 import subprocess
 import sys
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from dataclasses import dataclass, replace
 from pathlib import Path
@@ -64,19 +65,29 @@ def server(place: Path, size: int) -> Iterator[Path]:
     try:
         run(str(BIN / "createdb"), "-h", str(place), DATABASE)
         scale = str(max(1, size // 2 // _PGBENCH))
-        run(str(BIN / "pgbench"), "-h", str(place), "-i", "-q", "-s", scale, DATABASE)
 
         def sql(statement: str) -> None:
             run(str(BIN / "psql"), "-h", str(place), "-q", "-v", "ON_ERROR_STOP=1", "-c", statement, DATABASE)
 
+        def set_durability(value: str) -> None:
+            sql(f"ALTER SYSTEM SET fsync = {value}")
+            sql(f"ALTER SYSTEM SET full_page_writes = {value}")
+            sql("SELECT pg_reload_conf()")
+
+        set_durability("off")
         sql(_ORDERS)
-        rows = 0
+        rows = max(1000, size // 2 // _ROW)
+        with ThreadPoolExecutor(1) as pool:
+            orders = pool.submit(sql, _FILL.format(first=1, last=rows))
+            run(str(BIN / "pgbench"), "-h", str(place), "-i", "-q", "-s", scale, DATABASE)
+            orders.result()
         missing = size - files_in(data)
-        while missing > 0 or not rows:  # measure again, because _ROW overestimates the row size
+        while missing > 0:  # measure again, because _ROW overestimates the row size
             more = max(1000, missing // _ROW)
             sql(_FILL.format(first=rows + 1, last=rows + more))
             rows, missing = rows + more, size - files_in(data)
         sql("VACUUM ANALYZE orders")
+        set_durability("on")
         sql("CHECKPOINT")
         yield data
     finally:
