@@ -141,3 +141,25 @@ def test_the_server_scans_no_table_that_the_migration_cannot_reach(postgresql):
     postgresql.add(str(next(NUMBERS)), for_tenants(1, "UPDATE {table} SET label = 'x'"))
     postgresql.deploy()
     assert {table for table, _ in read_scans() - before} == {"tenant_1.item_3", "_prisma_migrations"}
+
+
+def test_a_rehearsal_reads_the_state_of_all_tables_together(postgresql, monkeypatch):
+    queries = []
+    fetch = Session.fetch
+
+    async def counted_fetch(session, query, *arguments, **options):
+        queries.append(query)
+        return await fetch(session, query, *arguments, **options)
+
+    async def count_queries(database, _):
+        reader = await database.value_reader()
+        queries.clear()
+        states = await reader.read_states()
+        assert {state.counter for state in states if state.label.startswith("tenant_")} == {5}
+        return len(queries)
+
+    monkeypatch.setattr(Session, "fetch", counted_fetch)
+    postgresql.prepare(create_tenant(1), create_tenant(2))
+    among_ten = postgresql.call(count_queries)
+    postgresql.deploy()
+    assert postgresql.call(count_queries) == among_ten > 0

@@ -5,7 +5,8 @@ from __future__ import annotations
 
 import contextlib
 from collections import Counter
-from collections.abc import AsyncIterator, Callable, Sequence
+from collections.abc import AsyncIterator, Callable, Mapping, Sequence
+from dataclasses import dataclass
 
 import apsw
 import asyncpg
@@ -30,20 +31,28 @@ _SETTINGS = """
 """ + "".join(f"SET LOCAL {name} = '{value}';" for name, value in TEXT_OUTPUT.items())
 # Each write changes a counter or a file of the table or its children. TimescaleDB keeps compressed rows elsewhere.
 _WRITES = """
-    WITH RECURSIVE tree(oid) AS (SELECT $1::oid UNION SELECT inhrelid FROM pg_inherits JOIN tree ON inhparent = oid)
-    SELECT array_agg((relfilenode, pg_stat_get_tuples_inserted(oid) + pg_stat_get_xact_tuples_inserted(oid),
-                      pg_stat_get_tuples_updated(oid) + pg_stat_get_xact_tuples_updated(oid),
-                      pg_stat_get_tuples_deleted(oid) + pg_stat_get_xact_tuples_deleted(oid)) ORDER BY oid)::text
-    FROM tree JOIN pg_class USING (oid)
-    HAVING current_setting('track_counts')::boolean AND bool_and(relnamespace::regnamespace::text !~ '^_timescaledb')
+    WITH RECURSIVE tree (root, oid) AS (
+        SELECT oid, oid FROM unnest($1::oid[]) oid
+        UNION SELECT root, inhrelid FROM pg_inherits JOIN tree ON inhparent = oid)
+    SELECT root, coalesce(sum(inserted) FILTER (WHERE oid = root OR relispartition), 0)::bigint AS inserted,
+           CASE WHEN current_setting('track_counts')::boolean
+                     AND bool_and(relnamespace::regnamespace::text !~ '^_timescaledb')
+                THEN array_agg((relfilenode, inserted, updated, deleted) ORDER BY oid)::text END AS version
+    FROM tree JOIN pg_class USING (oid), LATERAL (
+        SELECT pg_stat_get_tuples_inserted(oid) + pg_stat_get_xact_tuples_inserted(oid) AS inserted,
+               pg_stat_get_tuples_updated(oid) + pg_stat_get_xact_tuples_updated(oid) AS updated,
+               pg_stat_get_tuples_deleted(oid) + pg_stat_get_xact_tuples_deleted(oid) AS deleted) counts
+    GROUP BY root
+"""
+_READABLE = """
+    SELECT oid FROM pg_class
+    WHERE oid = ANY ($1) AND has_table_privilege(oid, 'SELECT') AND has_schema_privilege(relnamespace, 'USAGE')
 """
 _DROPPED_FIELDS = """
     SELECT unnest(ARRAY[t.oid, typarray]) FROM pg_type t JOIN pg_attribute ON attrelid = typrelid WHERE attisdropped
 """
 _STATE = """
-    SELECT pg_stat_get_tuples_inserted(c.oid) + pg_stat_get_xact_tuples_inserted(c.oid) AS inserted,
-           (SELECT sum(pg_stat_get_tuples_inserted(relid) + pg_stat_get_xact_tuples_inserted(relid))::bigint
-            FROM pg_partition_tree(c.oid) WHERE level > 0) AS inserted_in_partitions,
+    SELECT c.oid,
            ARRAY(SELECT tgname::text FROM pg_trigger WHERE tgrelid = c.oid AND NOT tgisinternal
                                                        AND tgname !~ '^matriarch_') AS triggers,
            ARRAY(SELECT enumlabel::text FROM pg_attribute JOIN pg_enum e ON enumtypid = atttypid
@@ -58,8 +67,14 @@ _STATE = """
                          coalesce((SELECT relname::text FROM pg_class WHERE oid = confrelid), ''),
                          ARRAY(SELECT attname::text FROM pg_attribute WHERE attrelid = c.oid AND attnum = ANY(conkey)))
                  FROM pg_constraint WHERE conrelid = c.oid AND contype IN ('f', 'c') AND conparentid = 0) AS constraints
-    FROM pg_class c WHERE c.oid = $1
+    FROM pg_class c WHERE c.oid = ANY ($1)
 """
+
+
+@dataclass(frozen=True, slots=True)
+class _Counter:
+    column: str = ""
+    last_id: int | None = None  # None if the role may not read the sequence
 
 
 class PostgresValueReader:
@@ -82,21 +97,38 @@ class PostgresValueReader:
             keys = await read_keys(self._session, tables)
             uses = await read_sequence_uses(self._session, tables)
             dropped = Counter(oid for (oid,) in await self._session.fetch(_DROPPED_FIELDS))
-            return [await self._read_state(tables[oid], primary_key(keys[oid]), uses[oid], dropped) for oid in tables]
+            states = {row["oid"]: row for row in await self._session.fetch(_STATE, list(tables))}
+            writes = {row["root"]: row for row in await self._session.fetch(_WRITES, list(tables))}
+            counters = await self._read_counters(uses)
+        return [
+            self._state(table, primary_key(keys[oid]), counters.get(oid, _Counter()), dropped, states[oid], writes[oid])
+            for oid, table in tables.items()
+        ]
 
-    async def _read_state(
-        self, table: catalog.Table, key: UniqueKey | None, uses: list[SequenceUse], dropped: Counter[int]
+    async def _read_counters(self, uses: Mapping[int, Sequence[SequenceUse]]) -> dict[int, _Counter]:
+        """Return the first ascending integer sequence of each table that has one."""
+        chosen = {}
+        for oid, of_table in uses.items():
+            if ascending := [use for use in of_table if use.is_integer and use.sequence.increment > 0]:
+                chosen[oid] = ascending[0]
+        sequences = {use.sequence.oid: use.sequence for use in chosen.values()}
+        readable = [sequences[oid] for (oid,) in await self._session.fetch(_READABLE, list(sequences))]
+        last_ids = {
+            sequence.oid: position.value if position.is_called else position.value - 1
+            for sequence, position in (await read_positions(self._session, readable)).items()
+        }
+        return {oid: _Counter(use.column, last_ids.get(use.sequence.oid)) for oid, use in chosen.items()}
+
+    @staticmethod
+    def _state(
+        table: catalog.Table,
+        key: UniqueKey | None,
+        counter: _Counter,
+        dropped: Counter[int],
+        state: asyncpg.Record,
+        writes: asyncpg.Record,
     ) -> TableState:
-        session = self._session
-        name = table.identifier
-        (state,) = await session.fetch(_STATE, table.oid)
-        writes = await session.fetchval(_WRITES, table.oid)
-        counter = None
         key_columns = key.columns if key else []
-        if use := next((use for use in uses if use.is_integer and use.sequence.increment > 0), None):
-            with contextlib.suppress(asyncpg.InsufficientPrivilegeError):
-                (position,) = (await read_positions(session, [use.sequence])).values()
-                counter = position.value if position.is_called else position.value - 1
         names = [column.name for column in table.columns]
         constraints = [
             Constraint(kind, label, frozenset(used), parent=parent.lower())
@@ -106,19 +138,19 @@ class PostgresValueReader:
             constraints.append(unique_index(label, keys, predicate, names, "postgresql"))
         return TableState(
             label=table.label,
-            sql_name=name,
+            sql_name=table.identifier,
             id=table.oid,
             columns=tuple(
                 ColumnState(c.name, c.number, c.type, c.name in key_columns, f"{c.type_oid} {dropped[c.type_oid]}")
                 for c in table.columns
                 if not c.generated
             ),
-            version=writes and f"{writes} {state['labels']}",
-            inserted=state["inserted"] + (state["inserted_in_partitions"] or 0),
+            version=writes["version"] and f"{writes['version']} {state['labels']}",
+            inserted=writes["inserted"],
             storage=table.oid,
             triggers=frozenset(state["triggers"]),
-            counter=counter,
-            counter_column=use.column if use else "",
+            counter=counter.last_id,
+            counter_column=counter.column,
             is_partitioned=table.partitioned,
             is_partition=table.root != table.oid,
             constraints=tuple(constraints),
