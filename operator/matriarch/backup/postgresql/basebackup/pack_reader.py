@@ -13,21 +13,18 @@ import time
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Any, Protocol
+from typing import Any
 
+from matriarch.backup.postgresql.basebackup import stripes
 from matriarch.backup.postgresql.basebackup.exclude import relation
 from matriarch.backup.postgresql.basebackup.file_map import Piece, pack_runs
-from matriarch.backup.postgresql.basebackup.objects import FRAME
+from matriarch.backup.postgresql.basebackup.objects import FRAME, ObjectWriter
 from matriarch.backup.postgresql.basebackup.pack_plan import DataFile, FileRange
-from matriarch.backup.postgresql.basebackup.page_checksums import PAGE, check
+from matriarch.backup.postgresql.basebackup.page_checksums import PAGE, PageCheckResult, check
 from matriarch.backup.postgresql.basebackup.safe_open import open_inside
 
 _LOOKS = 5  # Times a page is re-read before it counts as bad. The server may be writing it.
 _PAUSE = 0.02  # Seconds between re-reads. An 8 KiB write takes far less.
-
-
-class Sink(Protocol):
-    def write(self, frame: memoryview) -> None: ...
 
 
 @dataclass(frozen=True, slots=True)
@@ -44,6 +41,12 @@ class PageFindings:
     bad: list[str] = field(default_factory=list)
     newest: int = 0  # The highest LSN among the pages that were exempt from verification.
     newest_in: str = ""
+
+    def add(self, result: PageCheckResult, path: str) -> None:
+        self.pages += result.pages
+        if result.newest > self.newest:
+            self.newest = result.newest
+            self.newest_in = path
 
 
 @dataclass(frozen=True, slots=True)
@@ -99,12 +102,15 @@ class PackReader:
         self._rule = rule
         self._progress = progress
         self._frame = memoryview(bytearray(FRAME))
+        self._stripe_buffer = bytearray()  # allocated on first use
         self._fill = 0
         self._spans: list[_Span] = []
         self.findings = PageFindings()
 
-    def read(self, number: int, stretches: tuple[FileRange, ...], sink: Sink) -> list[Part]:
+    def read(self, number: int, stretches: tuple[FileRange, ...], sink: ObjectWriter) -> list[Part]:
         """Read the ranges into `sink` as pack `number`. Deleted files and truncated ends are skipped."""
+        if stripes.applies(number, stretches) and (striped := self._read_striped(number, stretches[0], sink)):
+            return striped
         self._fill = 0
         self._spans = []
         parts = []
@@ -136,7 +142,36 @@ class PackReader:
             for s, g in parts
         ]
 
-    def _read_one(self, fd: int, growing: _Growing, sink: Sink) -> int:
+    def _read_striped(self, number: int, stretch: FileRange, sink: ObjectWriter) -> list[Part]:
+        """Return no parts, with nothing written or counted, if the range must be read in order."""
+        rule = self._rule
+        fork = relation(stretch.file.path)
+        checks = []
+
+        def is_valid(frame: memoryview, position: int) -> bool:
+            if rule is None or fork is None:
+                return True
+            first = fork.segment * rule.segment_blocks + position // PAGE
+            checks.append(check(frame, range(first, first + len(frame) // PAGE), rule.start_lsn))
+            return not checks[-1].bad
+
+        self._stripe_buffer = self._stripe_buffer or bytearray(stripes.BUFFER)
+        found = stripes.read(self._root, stretch, self._stripe_buffer, is_valid, sink.compress)
+        if found is None:
+            return []
+        for result in checks:
+            self.findings.add(result, stretch.file.path)
+        parts = []
+        for index, stripe in enumerate(found):
+            while stripe.frames:
+                sink.write_compressed(stripe.frames.pop(0), FRAME)
+                self._progress(FRAME)
+            at = index * stripes.STRIPE
+            piece = Piece(pack=number, at=at, offset=stretch.offset + at, size=stripes.STRIPE, sha256=stripe.sha256)
+            parts.append(Part(stretch.file, piece))
+        return parts
+
+    def _read_one(self, fd: int, growing: _Growing, sink: ObjectWriter) -> int:
         stretch = growing.stretch
         part = relation(stretch.file.path) if self._rule is not None else None
         first = part.segment * self._rule.segment_blocks if part is not None and self._rule is not None else -1
@@ -161,7 +196,7 @@ class PackReader:
                 left -= count
         return total
 
-    def _flush(self, sink: Sink) -> None:
+    def _flush(self, sink: ObjectWriter) -> None:
         if not self._fill:
             return
         if self._rule is not None:
@@ -186,10 +221,7 @@ class PackReader:
         if not owner:
             return
         found = check(self._frame[: len(blocks) * PAGE], blocks, rule.start_lsn)
-        self.findings.pages += found.pages
-        if found.newest > self.findings.newest:
-            self.findings.newest = found.newest
-            self.findings.newest_in = owner[next(iter(owner))].growing.stretch.file.path
+        self.findings.add(found, owner[next(iter(owner))].growing.stretch.file.path)
         for index in found.bad:
             self._look_again(index, blocks[index], owner[index], rule)
 
