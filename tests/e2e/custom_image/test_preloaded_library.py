@@ -1,0 +1,118 @@
+"""A cluster with a custom image's preloaded library and its own password Secrets, through restores and a drill."""
+
+from __future__ import annotations
+
+import uuid
+
+import asyncpg
+import pytest
+
+from dev.clients.kubectl import holds, wait
+from dev.clients.product import Cluster, Database, one_shot, resource, s3_store
+from dev.containers import images
+from dev.host import run
+from dev.toolchain import debian
+from matriarch.common import pki
+from tests.e2e.operations import drill
+
+pytestmark = [pytest.mark.timeout(1200), pytest.mark.beside]
+
+BUCKET = "e2e-preload"
+WAIT = 240
+PASSWORD = "p@ss:w/ord?#% 'é"
+# Unless pg_squeeze was loaded at server start, it can neither be created nor called.
+USES_LIBRARY = "SELECT count(*) FROM public.items WHERE NOT EXISTS (SELECT FROM squeeze.get_active_workers())"
+
+
+@pytest.fixture
+def image(ground, tmp_path):
+    """Add the files of Debian's package to the default image, as users do with an extension's own release."""
+    (package,) = debian.download(["postgresql-17-squeeze"], tmp_path, suite="trixie")
+    context = tmp_path / "context"
+    run("dpkg-deb", "--extract", package, context)
+    default = images.build(images.RECIPES["postgres"]).name
+    containerfile = tmp_path / "Containerfile"
+    containerfile.write_text(f"FROM {default}\nCOPY usr /usr\n")
+    custom = images.Image(f"{default}-squeeze", tmp_path / "image.tar")
+    engine = images.engine()
+    run(engine, "build", "--tag", custom.name, "--file", containerfile, context, timeout=600)
+    if engine == "docker":
+        run(engine, "save", "--output", custom.archive, custom.name, timeout=600)
+    else:
+        run(engine, "push", custom.name, f"docker-archive:{custom.archive}:{custom.name}", timeout=600)
+    yield ground.load(custom)
+    custom.archive.unlink()
+    run(engine, "rmi", custom.name)
+
+
+def test_library_and_passwords_work_through_restores_and_a_drill(ground, kubectl, namespace, image):
+    def provide(name, **data):
+        secret = {"apiVersion": "v1", "kind": "Secret", "metadata": {"name": name}, "stringData": data}
+        kubectl.apply(secret, namespace=namespace)
+
+    def value(secret, key):
+        return pki.text(kubectl.need("secret", secret, namespace), key)
+
+    def login(secret):
+        uri = value(secret, "uri").rpartition("/")[0] + "/app"
+        return Database(uri, kubectl.resolve(uri))
+
+    def works_with_new_password():
+        if value("shop-app-connection", "password") != PASSWORD:
+            return None
+        try:
+            return login("shop-app-connection").value("SELECT 1")
+        except asyncpg.InvalidPasswordError:
+            return None
+
+    server = ground.s3()
+    server.make_bucket(BUCKET)
+    provide("s3", ACCESS_KEY_ID=server.access_key, SECRET_ACCESS_KEY=server.secret_key)
+    provide("shop-app", username="app", password="first\n")
+    provide("shop-superuser", username="postgres", password=f"{PASSWORD}!\n")
+    cluster = Cluster(kubectl, namespace, "shop")
+    cluster.apply(
+        instances=1,
+        image=image,
+        parameters={"shared_preload_libraries": "pg_squeeze.so"},
+        superuserAccess=True,
+        passwords={
+            "owner": {"secretKeyRef": {"name": "shop-app"}},
+            "superuser": {"secretKeyRef": {"name": "shop-superuser"}},
+        },
+        backup={"stores": [s3_store("offsite", BUCKET, server.endpoint, "s3", uuid.uuid4().hex[:8])]},
+        deletionPolicy="Delete",
+    )
+    cluster.wait_ready(timeout=WAIT)
+    login("shop-app-connection").execute("CREATE TABLE items AS SELECT generate_series(1, 100) AS id")
+    login("shop-superuser-connection").execute("CREATE EXTENSION pg_squeeze")
+    provide("shop-app", username="app", password=PASSWORD)
+
+    checks = {
+        "cron": "0 5 * * 0",
+        "queries": [{"name": "library", "database": "app", "sql": USES_LIBRARY, "expect": "100"}],
+    }
+    schedule = {"cluster": "shop", "cron": "0 4 * * 0", "method": "logical", "drill": checks}
+    kubectl.apply(resource("BackupSchedule", "weekly", schedule), namespace=namespace)
+    for method in ("logical", "physical"):
+        backup = resource("Backup", method, {"cluster": "shop", "method": method})
+        if method == "logical":
+            backup["metadata"]["labels"] = {"matriarch.dev/schedule": "weekly"}
+        one_shot(kubectl, backup, namespace, timeout=WAIT)
+        restore = {"source": {"backup": {"name": method}}, "target": {"cluster": method}}
+        kubectl.apply(resource("Restore", method, restore), namespace=namespace)
+    wait("a login with the new password", works_with_new_password, timeout=WAIT)
+    last = drill(kubectl, namespace, "weekly")["status"]["lastDrill"]
+    assert (last["result"], last.get("queries")) == ("Passed", 1), last
+
+    for copy in ("logical", "physical"):
+        wait(
+            f"Restore {copy}",
+            lambda name=copy: holds(kubectl.need("restore", name, namespace), "Complete") or None,
+            timeout=WAIT,
+            show=lambda: str([each.get("status") for each in kubectl.list("restore", namespace)]),
+        )
+        Cluster(kubectl, namespace, copy).wait_ready(timeout=WAIT)
+        assert value(f"{copy}-app", "password") not in ("first", PASSWORD)
+        login(f"{copy}-app").execute("INSERT INTO items VALUES (101)")
+        assert login(f"{copy}-superuser").value(USES_LIBRARY) == 101
