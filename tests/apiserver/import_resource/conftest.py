@@ -33,6 +33,12 @@ class Imports:
     async def create(self, name="shop", **spec):
         await self.world.make("Import", name, {"cluster": "orders", "source": {"cluster": "old"}, **spec})
 
+    async def mark_database_ready(self, name):
+        now = f"{self.world.env.now():%Y-%m-%dT%H:%M:%SZ}"
+        ready = {"type": "Ready", "status": "True", "reason": "Applied", "message": "", "lastTransitionTime": now}
+        status = {"conditions": [ready | {"observedGeneration": 1}]}
+        await self.kube.patch("Database", self.namespace, name, {"status": status}, subresource="status")
+
     async def get(self, kind="Import", name="shop"):
         return await self.kube.get(kind, self.namespace, name)
 

@@ -189,9 +189,7 @@ async def test_import_of_a_further_database_waits_for_it_and_then_holds_it(impor
     assert await imports.reconcile() == "DatabaseMissing"
     assert not await import_hold(world.env, world.namespace, "orders", DECLARATIONS)
 
-    conditions = [each | {"status": "True"} for each in (await imports.get())["status"]["conditions"]]
-    ready = {"status": {"conditions": [each for each in conditions if each["type"] == "Ready"]}}
-    await world.kube.patch("Database", world.namespace, "wiki", ready, subresource="status")
+    await imports.mark_database_ready("wiki")
     assert await imports.reconcile() == "WorkerUnavailable"
     config, _ = await imports.exchange.read_task()
     route = await imports.route("orders")

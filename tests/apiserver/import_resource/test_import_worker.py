@@ -249,3 +249,28 @@ async def test_the_worker_repairs_a_table_that_lost_its_primary_key(running, out
             return await source.sql("UPDATE writes SET number = 2 RETURNING number", database="store")
 
     await eventually(accepts_updates, "the table has a replica identity")
+
+
+async def test_further_database_moves_while_both_databases_take_writes(imports, running, outside, source, target):
+    await source.sql("GRANT pg_create_subscription TO seller")
+    await target.sql("CREATE ROLE seller LOGIN PASSWORD 'secret'")
+    await target.sql('CREATE DATABASE "web-store" OWNER seller')
+    await execute(target, f"SET ROLE app; {TABLE}")
+    await imports.world.make("Secret", "url", stringData={"uri": outside})
+    await imports.world.make("Database", "web-store", {"cluster": "shop", "owner": "seller"})
+    await imports.mark_database_ready("web-store")
+    await imports.create(cluster="shop", database="web-store", source={"secretName": "url"}, consent=True)
+    assert await running.command("start") == (0, "Following")
+    async with (
+        pooler_of(running, "target", "shop", target) as pooler,
+        writing(await pooler.connect(password="new")) as application,
+        writing(await pooler.connect("seller", database="web-store")) as store,
+    ):
+        await store.continues()
+        assert await running.command("cutover", "--yes") == (0, "CutOver")
+        assert await running.command("finish", "--yes") == (0, "Finished")
+    assert await numbers(target) == application.acknowledged
+    assert await numbers(target, "web-store") == [-1, *store.acknowledged]
+    owners = await target.sql("SELECT tableowner FROM pg_tables WHERE schemaname = 'public'", database="web-store")
+    assert {owner for (owner,) in owners} == {"seller"}
+    assert await source.sql(LEFTOVERS, database="store") + await target.sql(LEFTOVERS, database="web-store") == []

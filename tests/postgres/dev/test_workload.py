@@ -11,13 +11,17 @@ import sys
 import time
 from collections.abc import AsyncIterator, Callable, Iterator
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import asyncpg
 import pytest
 
+from bench.availability.faults import Fault, PreparedFault
+from bench.availability.runs import Bench
 from bench.common.client import TABLE, Run
 from bench.common.write_gaps import figures, parse
+from dev.clients.product import Database
 from dev.codepal import data, schema
 from dev.containers.rootfs import Rootfs, inner_pid
 from dev.host import PROJECT
@@ -251,3 +255,19 @@ def test_the_same_seed_gives_the_same_rows() -> None:
 
 def test_demo_has_at_least_200000_rows() -> None:
     assert data.Scale().total >= 200_000
+
+
+async def test_benchmark_sees_an_outage_of_new_connections(server: Server, connection: Any, tmp_path: Path) -> None:
+    await connection.execute("CREATE ROLE writer LOGIN SUPERUSER")
+    admin = Database(server.local_uri, {})
+    writer = Database(server.local_uri.replace("postgres@", "writer@"), {})
+    cluster: Any = SimpleNamespace(primary="a", node_of=str, wait_ready=lambda **_: None, database=lambda: writer)
+    no_logins = PreparedFault(
+        strike=lambda: admin.execute("ALTER ROLE writer NOLOGIN"), heal=lambda: admin.execute("ALTER ROLE writer LOGIN")
+    )
+    bench = Bench(cluster, None, tmp_path, new_connections=True)
+    seen = await asyncio.to_thread(bench.run, Fault("no-logins", "", lambda _: no_logins, hold=8))
+    assert bench.healed
+    assert seen.lost == ()
+    assert seen.new_connection_gap is not None
+    assert seen.gap.seconds < 5 < seen.new_connection_gap
