@@ -86,6 +86,7 @@ def flip(path: Path, position: int) -> None:
 
 def test_any_changed_byte_in_a_pack_or_map_is_detected(store: Store, tmp_path: Path) -> None:
     rng = random.Random(5)
+    manifest = catalog.find(store, "latest")
     folder = packs(store)[0].parent
     for path in (*packs(store)[:3], packs(store)[-1], *folder.glob("map.*")):
         size = path.stat().st_size
@@ -96,6 +97,7 @@ def test_any_changed_byte_in_a_pack_or_map_is_detected(store: Store, tmp_path: P
             flip(path, position)
             found = refused(store, tmp_path / "data", "ObjectCorrupt", verified=False)
             assert path.name in str(found), position
+            store.delete(catalog.check_key(manifest))  # After a failed check, a restore compares more digests.
             flip(path, position)
     physical_restore(store, tmp_path / "data")
 
