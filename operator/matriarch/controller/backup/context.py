@@ -166,7 +166,7 @@ def being_read(backups: Iterable[Object], restores: Iterable[Object]) -> tuple[s
     time.
     """
     by_record = {b["metadata"]["name"]: status_of(b).get("id") for b in backups}
-    found = set()
+    found: set[str] = set()
     for restore in restores:
         if is_finished(restore):
             continue

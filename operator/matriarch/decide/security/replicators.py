@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 
 from matriarch.decide.security.facts import Object, SecurityFacts
 from matriarch.reports.insights import Finding
@@ -25,7 +25,7 @@ _SOURCE_MARKS = frozenset(
 )
 
 
-def key_secret_names(cluster: Object, backups: list[Object]) -> set[str]:
+def key_secret_names(cluster: Object, backups: Sequence[Object]) -> set[str]:
     """Return the Secrets that can hold the cluster's CA, or a key of its present or earlier backups."""
     metadata = cluster["metadata"]
     parent = (metadata.get("labels") or {}).get("matriarch.dev/parent", metadata["name"])
