@@ -12,13 +12,8 @@ from matriarch.controller.queue import Key
 from matriarch.controller.restore import application as workloads
 from matriarch.postgres.temporary_login import TOOL_LOGIN
 from tests.apiserver.backup_world import condition, task
+from tests.apiserver.migration_resource.application import RESTORING, replicas
 from tests.apiserver.migration_resource.driver import IMAGE, drive, result, start
-
-RESTORING = {"onFailure": "restore", "applicationSelector": {"matchLabels": {"app": "works"}}}
-
-
-async def replicas(world):
-    return (await world.kube.get("Deployment", world.namespace, "works"))["spec"]["replicas"]
 
 
 async def test_a_run_survives_a_controller_crash_after_every_write(world):

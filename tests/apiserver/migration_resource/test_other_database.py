@@ -8,8 +8,8 @@ import pytest
 from matriarch.common import pki
 from matriarch.controller import sql
 from tests.apiserver.backup_world import condition, task
+from tests.apiserver.migration_resource.application import RESTORING
 from tests.apiserver.migration_resource.driver import IMAGE, drive, result, start
-from tests.apiserver.migration_resource.test_migrations import RESTORING
 
 
 @pytest.fixture

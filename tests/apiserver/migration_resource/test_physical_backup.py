@@ -1,10 +1,10 @@
 """A Migration with `backup.method: physical` against a real API server."""
 
 from tests.apiserver.backup_world import condition, task
-from tests.apiserver.jobs.test_backup_schedules import complete, hourly
-from tests.apiserver.jobs.test_physical_backups import members
+from tests.apiserver.jobs.backup_sources import members
+from tests.apiserver.jobs.schedules import complete, hourly
+from tests.apiserver.migration_resource.application import replicas
 from tests.apiserver.migration_resource.driver import IMAGE, drive, result, start
-from tests.apiserver.migration_resource.test_migrations import replicas
 
 PHYSICAL = {"backup": {"method": "physical"}, "applicationSelector": {"matchLabels": {"app": "works"}}}
 

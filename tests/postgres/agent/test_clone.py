@@ -4,12 +4,9 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import json
 import os
 import shutil
 import signal
-import sys
-from dataclasses import asdict
 from pathlib import Path
 
 import pytest
@@ -19,11 +16,10 @@ from matriarch.agent.postgres.facts import CloneProgress
 from matriarch.common.errors import Corrupt, Refused, Unavailable
 from matriarch.postgres.conninfo import Upstream
 from matriarch.postgres.timeline import follows
+from tests.postgres.agent.cloning import cloning_agent
 from tests.postgres.pgbox import POSTGRES_VERSION, Box, Member, eventually, streaming
 
 pytestmark = pytest.mark.timeout(300)
-
-PROJECT = Path(__file__).parents[3]
 
 
 async def test_a_database_is_never_initialised_twice(box: Box) -> None:
@@ -74,7 +70,7 @@ async def test_the_tools_of_a_dead_agent_are_ended(box: Box) -> None:
     await one.server.slots.ensure_slots({two.slot: None})
     (checkpointer,) = one.children("checkpointer")
     os.kill(checkpointer, signal.SIGSTOP)  # so that the base backup waits for its checkpoint
-    agent = await _agent(two, "clone", two.upstream(one))
+    agent = await cloning_agent(two, "clone", two.upstream(one))
     await eventually(lambda: processes.find_orphaned_tools(two.paths.pgdata), "its base backup runs")
     agent.kill()
     await agent.wait()
@@ -197,7 +193,7 @@ async def test_a_rewind_killed_half_way_is_never_started(box: Box) -> None:
     original = rewind.read_text()
     # The second run, which changes files, hangs until the test kills the agent.
     rewind.write_text(original.replace("import ctypes", _STOP_WHEN_REAL + "import ctypes", 1))
-    agent = await _agent(one, "rewind", one.upstream(two))
+    agent = await cloning_agent(one, "rewind", one.upstream(two))
     marker = one.paths.volume / "pgdata.rewinding"
     while not marker.exists():
         assert agent.returncode is None
@@ -340,24 +336,9 @@ async def _diverged(box: Box) -> tuple[Member, Member]:
     return one, two
 
 
-async def _agent(member: Member, call: str, upstream: Upstream | None) -> asyncio.subprocess.Process:
-    task = {
-        "paths": [str(getattr(member.paths, name)) for name in ("volume", "run", "secret", "bin")],
-        "identity": list(asdict(member.identity).values()),
-        "settings": asdict(member.settings),
-        "log": str(member.log),
-        "call": call,
-        "upstream": asdict(upstream) if upstream else None,
-    }
-    return await asyncio.create_subprocess_exec(
-        sys.executable, "-m", "tests.postgres.pgagent", json.dumps(task),
-        cwd=PROJECT, env={**os.environ, "PYTHONPATH": "operator:."},
-    )  # fmt: skip
-
-
 async def _kill_after(member: Member, delay: float, call: str, upstream: Upstream | None) -> None:
     """Start the agent, then kill it and its tools after `delay` seconds, as when the Pod dies."""
-    agent = await _agent(member, call, upstream)
+    agent = await cloning_agent(member, call, upstream)
     await asyncio.sleep(delay)
     if agent.returncode is None:
         agent.kill()

@@ -13,7 +13,7 @@ import pytest
 
 from matriarch.agent.postgres import processes
 from matriarch.common.errors import Unavailable
-from tests.postgres.agent.test_clone import _agent
+from tests.postgres.agent.cloning import cloning_agent
 from tests.postgres.pgbox import Box, Member, eventually, streaming
 
 LIMIT_SEGMENTS = 4
@@ -145,7 +145,7 @@ async def test_receiver_of_a_dead_agent_is_ended_beside_a_running_server(box: Bo
     one, two = await members(box)
     await two.server.cloning.clone(two.upstream(one))
     held = hold_verification(box)
-    agent = await _agent(two, "clone", two.upstream(one))
+    agent = await cloning_agent(two, "clone", two.upstream(one))
     await eventually(held.exists, "the verification starts")
     await eventually(lambda: one.value("SELECT active FROM pg_replication_slots"), "the receiver streams")
     agent.kill()

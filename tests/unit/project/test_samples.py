@@ -44,7 +44,8 @@ def test_sample_is_explained_and_valid(path: Path) -> None:
         read = MODELS[obj["kind"]].model_validate(obj)
         assert refusals(read) == []
         if isinstance(read, DatabaseCluster) and read.spec.version is not None:
-            assert validate(read.spec.parameters or {}, read.spec.version) == []
+            own_image = read.spec.image is not None
+            assert validate(read.spec.parameters or {}, read.spec.version, own_image=own_image) == []
 
 
 def test_samples_have_no_unknown_fields() -> None:

@@ -13,13 +13,10 @@ from typing import Any
 
 import pytest
 
-from matriarch.agent.config import ArchiveSettings, ClusterConfig
-from matriarch.agent.state import PostgresState, StatusReport, VolumeState
+from matriarch.agent.config import ArchiveSettings
 from matriarch.agent.volume import archiving as module
 from matriarch.agent.volume.archiving import ArchiverProcess, config_for
 from matriarch.api.backup.stores import EncryptionKeyRef
-from matriarch.api.cluster.defaults import fill
-from matriarch.api.cluster.spec import DatabaseCluster
 from matriarch.backup.postgresql.wal_archive import main as archive_main
 from matriarch.backup.postgresql.wal_archive.config import ENVIRONMENT, ArchiveConfig
 from matriarch.cli.settings.store_url import parse_store
@@ -49,30 +46,8 @@ from matriarch.resources.archive import keys
 from matriarch.resources.blueprint import Blueprint
 from matriarch.resources.config import KEY, config
 from matriarch.resources.pod import pod, pod_hash
-from tests.unit.support.agent_fakes import FakeInstance, FakeServer
+from tests.unit.resources.archiving import ARCHIVE, S3, agent_config, blueprint, fake_instance
 from tests.unit.support.cluster_world import world
-
-S3 = {"bucket": "backups", "prefix": "a/", "endpoint": "https://s3.example", "credentials": {"secretName": "s3"}}
-ARCHIVE = {"stores": [{"name": "main", "s3": S3}], "walArchive": {"store": "main", "maxRate": "20Mi"}}
-
-
-def blueprint(backup: dict[str, Any] | None) -> Blueprint:
-    spec: dict[str, Any] = {"version": "17", "instances": 3, "storage": {"size": "1Gi"}}
-    if backup is not None:
-        spec["backup"] = backup
-    cluster = DatabaseCluster.model_validate(
-        {
-            "apiVersion": "matriarch.dev/v1alpha1",
-            "kind": "DatabaseCluster",
-            "metadata": {"name": "orders", "namespace": "prod", "uid": "u", "generation": 1},
-            "spec": spec,
-        }
-    )
-    return Blueprint(cluster, fill("orders", cluster.spec), "image")
-
-
-def agent_config(b: Blueprint) -> ClusterConfig:
-    return ClusterConfig.parse(json.loads(config(b, "orders-1")["data"][KEY]))
 
 
 def settings(archive: Mode) -> dict[str, str]:
@@ -339,21 +314,6 @@ def test_archive_report_is_parsed_from_agent_status() -> None:
     report = {"pending": 3, "oldest_pending": 1.5, "last_name": "n", "last_lsn": "0/1", "last_at": 5.0, "error": "e"}
     assert agent({"archive": report}).archive == Archive(3, 1.5, "n", "0/1", 5.0, "e", "")
     assert agent({}).archive is None
-
-
-def fake_instance(tmp_path: Path, archive: ArchiveSettings | None) -> Any:
-    """Return an instance with only the fields that the archiver task reads."""
-    return FakeInstance(
-        config=SimpleNamespace(archive=archive, uid="u"),
-        env=SimpleNamespace(namespace="prod", cluster="orders"),
-        server=FakeServer(paths=SimpleNamespace(pgdata=tmp_path / "pgdata", volume=tmp_path), postmaster=lambda: None),
-        server_role="primary",
-        is_holder=True,
-        lease=None,
-        postgres=PostgresState(system_identifier=""),
-        volume=VolumeState(archive=None),
-        report=StatusReport(warnings={}),
-    )
 
 
 async def until(predicate: Any) -> None:

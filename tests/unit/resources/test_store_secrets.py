@@ -13,7 +13,7 @@ from matriarch.repository.stores.credentials import read_secret, require_entries
 from matriarch.resources import archive
 from matriarch.resources.pod import pod, pod_hash
 from matriarch.resources.store_secrets import SecretFiles, files_of, secrets_in
-from tests.unit.resources.test_archive_wiring import ARCHIVE, S3, agent_config, blueprint, fake_instance
+from tests.unit.resources.archiving import ARCHIVE, S3, agent_config, blueprint, fake_instance
 
 PLAIN = {"ACCESS_KEY_ID": "id", "SECRET_ACCESS_KEY": "secret"}
 PREFIXED = {"AWS_ACCESS_KEY_ID": "id", "AWS_SECRET_ACCESS_KEY": "secret"}

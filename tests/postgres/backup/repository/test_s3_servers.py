@@ -23,7 +23,7 @@ from matriarch.repository.stores.s3 import S3
 from tests.postgres.backup import faultproxy
 from tests.postgres.backup.bed import do_restore, make_backup, rows, s3_spec
 from tests.postgres.backup.physbed import physical_backup, physical_restore, started
-from tests.postgres.backup.repository.test_store_dialects import RejectsConditions
+from tests.postgres.backup.repository.dialects import RejectsConditions
 from tests.postgres.backup.repository.test_stores import (
     test_an_aborted_upload_leaves_nothing,
     test_files_that_a_desktop_left_are_not_listed,

@@ -17,15 +17,11 @@ from matriarch.repository.stores.s3 import S3
 from tests.postgres.backup import faultproxy
 from tests.postgres.backup.bed import s3, s3_spec
 from tests.postgres.backup.faultproxy import Fault, FaultProxy, error_response
+from tests.postgres.backup.repository.dialects import RejectsConditions, header
 
 KMS_KEY = "arn:aws:kms:eu-central-1:123456789012:key/backups"
 SSE_HEADERS = ("x-amz-server-side-encryption", "x-amz-server-side-encryption-aws-kms-key-id")
 TWO_PARTS = b"x" * (PART_OF_MANY + 1)
-
-
-def header(request, name):
-    found = re.search(rb"\r\n" + name.encode() + rb": *([^\r]*)", request.partition(b"\r\n\r\n")[0], re.IGNORECASE)
-    return found and found[1].decode()
 
 
 def without_header(request, name):
@@ -45,13 +41,6 @@ def unsigned_headers(monkeypatch):
     monkeypatch.setattr(
         "botocore.auth.SIGNED_HEADERS_BLACKLIST", [*SIGNED_HEADERS_BLACKLIST, "if-none-match", *SSE_HEADERS]
     )
-
-
-class RejectsConditions(FaultProxy):
-    def _pass_on(self, request):
-        if header(request, "if-none-match"):
-            return error_response("501 Not Implemented", "NotImplemented")
-        return super()._pass_on(request)
 
 
 class IgnoresConditions(FaultProxy):

@@ -11,7 +11,7 @@ from matriarch.decide.jobs import Phase, Result
 from matriarch.decide.migration.backups import MAX_EARLY_BACKUPS, rollback_backups
 from matriarch.decide.migration.facts import MigrationStep
 from matriarch.decide.operations.holder import ROLLOUT, Operation
-from tests.unit.decide.migration.test_single_steps import LATER, RUN, SCALED_UP, START, SUCCEEDED, decide
+from tests.unit.decide.migration.steps import LATER, RUN, SCALED_UP, START, SUCCEEDED, decide
 from tests.unit.support.backups_namespace import make
 
 INCREMENT = BackupOutcome(name="b", phase=Phase.COMPLETE, started_at=START, is_physical=True, is_incremental=True)

@@ -1,32 +1,28 @@
 """Single decisions of a Migration in states that last only briefly, such as a Pod that is still terminating."""
 
 from dataclasses import replace
-from datetime import UTC, datetime, timedelta
 
 import pytest
 
 from matriarch.decide.backup.outcome import BackupOutcome
-from matriarch.decide.jobs import JobFacts, JobState, Phase, Result
-from matriarch.decide.migration.facts import Action, ChildFacts, Failure, MigrationFacts, MigrationStep, Run
+from matriarch.decide.jobs import Phase, Result
+from matriarch.decide.migration.facts import Action, ChildFacts, Failure, MigrationStep
 from matriarch.decide.migration.plan import plan_migration
 from matriarch.decide.operations.holder import BACKUP, ROLLOUT, Operation
-from matriarch.decide.restore.facts import Workload
-
-START = datetime(2026, 3, 1, tzinfo=UTC)
-LATER = START + timedelta(hours=1)
-STOPPED = Workload(kind="Deployment", name="shop", replicas=0, there=0, stopped_by="u")
-TERMINATING = (replace(STOPPED, there=1),)
-SCALED_UP = (replace(STOPPED, replicas=1),)
-RUN = Run(number=1, revision="a", started_at=START, step_started_at=START, selector={"app": "shop"}, may_restore=True)
-FAILED_RUN = replace(RUN, error=Failure("DeployInterrupted", "The Pod was lost."))
-FACTS = MigrationFacts(now=START, uid="u", revision="a", restores=True, selector=RUN.selector, workloads=(STOPPED,))
-ACTIVE, SUCCEEDED, FAILED = (
-    JobFacts(name="j", state=state) for state in (JobState.ACTIVE, JobState.SUCCEEDED, JobState.FAILED)
+from tests.unit.decide.migration.steps import (
+    ACTIVE,
+    FACTS,
+    FAILED,
+    LATER,
+    RUN,
+    SCALED_UP,
+    STOPPED,
+    SUCCEEDED,
+    decide,
 )
 
-
-def decide(step, run=RUN, **facts):
-    return plan_migration(replace(FACTS, run=replace(run, step=step), **facts))
+TERMINATING = (replace(STOPPED, there=1),)
+FAILED_RUN = replace(RUN, error=Failure("DeployInterrupted", "The Pod was lost."))
 
 
 @pytest.mark.parametrize(

@@ -1,0 +1,7 @@
+"""The application that a Migration stops."""
+
+RESTORING = {"onFailure": "restore", "applicationSelector": {"matchLabels": {"app": "works"}}}
+
+
+async def replicas(world):
+    return (await world.kube.get("Deployment", world.namespace, "works"))["spec"]["replicas"]
