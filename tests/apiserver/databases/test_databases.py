@@ -122,6 +122,7 @@ async def test_a_cluster_that_had_pg_cron_in_a_release_keeps_running_superuser_j
         (True, None, False),
         (True, "check", False),
         (True, "verify", False),
+        (True, "base-backup", False),
         (True, "close-door", True),
         (False, "verify", True),
     ],

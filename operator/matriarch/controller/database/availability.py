@@ -64,5 +64,6 @@ def is_changing_data(restore: Object) -> bool:
     return not restore["spec"].get("inPlace") or not started <= {
         RestoreStep.CHECK,
         RestoreStep.VERIFY,
+        RestoreStep.BASE_BACKUP,
         RestoreStep.STOP_APPLICATION,
     }
