@@ -13,7 +13,7 @@ from matriarch.decide.objects import status_of
 _BYTES_PER_FILE = 4096  # A backup needs about 1.7 KiB. The rest is for its parent's map, and for growth.
 _FILES_PER_TABLE = 10  # with its TOAST table, indexes and forks
 _VOLUME_PER_ENTRY = 16 << 20  # A large file has an entry for each of its pieces.
-_BACKUP_MEBIBYTES = 192
+_BACKUP_MEBIBYTES = 320  # mostly the buffers of two workers for data and one for WAL
 _RESTORE_MEBIBYTES = 768  # includes PostgreSQL
 _MAX_DOUBLINGS = 4
 

@@ -45,8 +45,9 @@ def backup_context(size: str, memory: str | None) -> BackupContext:
         ("10Gi", "2Gi", None, "2Gi"),
         ("8Ti", "2Gi", None, "2510Mi"),  # larger upload parts need more memory
         ("8Ti", "4G", None, "4G"),
-        ("8Ti", None, "orders-1", "256Mi"),
-        ("8Ti", "1Gi", "orders-1", "1Gi"),
+        ("10Gi", None, "orders-1", "322Mi"),
+        ("10Gi", "1Gi", "orders-1", "1Gi"),
+        ("8Ti", "1Gi", "orders-1", "2368Mi"),  # so does a larger file map
     ],
 )
 def test_limit_is_larger_of_computed_and_configured(

@@ -14,13 +14,13 @@ def physical(files):
 @pytest.mark.parametrize(
     ("backups", "volume", "expected"),
     [
-        ([], 1 << 30, "192Mi"),
-        ([], 2 << 40, "704Mi"),
-        ([physical(256_000)], 0, "1192Mi"),
-        ([{"spec": {}, "status": {"tables": 10_000}}], 0, "582Mi"),
-        ([KILLED, KILLED], 0, "768Mi"),
-        ([KILLED] * 20, 0, "3072Mi"),
-        ([physical(256_000), KILLED, physical(256)], 0, "193Mi"),
+        ([], 1 << 30, "320Mi"),
+        ([], 2 << 40, "832Mi"),
+        ([physical(256_000)], 0, "1320Mi"),
+        ([{"spec": {}, "status": {"tables": 10_000}}], 0, "710Mi"),
+        ([KILLED, KILLED], 0, "1280Mi"),
+        ([KILLED] * 20, 0, "5120Mi"),
+        ([physical(256_000), KILLED, physical(256)], 0, "321Mi"),
     ],
 )
 def test_memory_follows_the_number_of_files(backups, volume, expected):

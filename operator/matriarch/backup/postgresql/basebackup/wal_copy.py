@@ -114,7 +114,7 @@ class WalCopier:
         if limit is not None and behind > limit:
             raise Unavailable(
                 f"The server removed WAL before the backup could store it: the backup was {size(behind)} behind, "
-                f"which exceeds max_slot_wal_keep_size ({size(limit)}). Check the speed of the store, give the backup "
-                "more workers, or raise that setting.",
+                f"which exceeds max_slot_wal_keep_size ({size(limit)}). Check the speed of the store and the backup's "
+                "CPU limit, or raise that setting.",
                 reason=Reason.SOURCE_CHANGED,
             )
