@@ -136,7 +136,8 @@ async def test_wal_summary_lag_is_reported_in_status_and_metrics(world: World) -
 
 
 async def test_the_base_of_the_safety_backup_is_taken_while_clients_are_served(world: World) -> None:
-    orders = await orders_of(world)
+    # A first physical backup would wait for an archive, which the simulated agents never start.
+    orders = await orders_of(world, backup={"stores": [S3], "walArchive": {"enabled": False}})
     restore = await verified_restore(world)
     assert restore["status"]["step"] == "base-backup"
     assert await world.kube.get("Backup", world.namespace, restore["status"]["safetyBackup"]) is None
