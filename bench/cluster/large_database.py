@@ -136,6 +136,7 @@ def run_size(ground: Ground, megabytes: int, result: SizeResult) -> None:
     own_namespace(cluster.kubectl, NAMESPACE, empty=True)
     try:
         create_cluster(cluster, server, megabytes)
+        steps.start_history(cluster)
         say(f"loading {megabytes} MB")
         tables = steps.load_tables(cluster.database(), megabytes)
         result.database_bytes = cluster.database().value("SELECT pg_database_size(current_database())")

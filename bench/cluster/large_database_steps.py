@@ -13,6 +13,7 @@ from dev.kubebox.node import PAUSE
 TIMEOUT = 1800
 SCHEDULE = "files"
 APPLICATION = "shop"
+FIRST_MIGRATION = {"001_setting.sql": "CREATE TABLE setting (name text PRIMARY KEY);"}
 
 TABLE_MEGABYTES = 100
 TABLE_ROWS = 95_500
@@ -110,29 +111,41 @@ def start_application(cluster: Cluster) -> None:
     cluster.kubectl.run("rollout", "status", "deployment", APPLICATION, "-n", cluster.namespace)
 
 
+def _apply_migration(cluster: Cluster, files: dict[str, str], settings: Object) -> None:
+    config_map = {"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": APPLICATION}, "data": files}
+    spec = {"cluster": cluster.name, "tool": "sql", "source": {"configMap": {"name": APPLICATION}}, **settings}
+    cluster.kubectl.apply(config_map, resource("Migration", APPLICATION, spec), namespace=cluster.namespace)
+
+
+def _read_migration(cluster: Cluster) -> Object:
+    """Return the Migration, or raise DevError if it has failed."""
+    found = cluster.kubectl.need("migration", APPLICATION, cluster.namespace)
+    if holds(found, "Stalled"):
+        raise DevError(f"the Migration failed: {found['status']}")
+    return found
+
+
+def _wait_for_migration(cluster: Cluster) -> None:
+    wait("the end of the Migration", lambda: holds(_read_migration(cluster), "Ready"), timeout=TIMEOUT)
+
+
+def start_history(cluster: Cluster) -> None:
+    """Deploy a first migration to the empty database. One with tables but no history would have to be adopted."""
+    _apply_migration(cluster, FIRST_MIGRATION, {"backup": {"enabled": False}})
+    _wait_for_migration(cluster)
+    cluster.kubectl.delete("migration", APPLICATION, cluster.namespace)
+
+
 def migrate(cluster: Cluster) -> float:
     """Add a column after a physical backup, and return the seconds for which the application was scaled to zero."""
     kubectl = cluster.kubectl
-    files = {"001_note.sql": "ALTER TABLE t1 ADD COLUMN note text;"}
-    config_map = {"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": APPLICATION}, "data": files}
-    spec = {
-        "cluster": cluster.name,
-        "tool": "sql",
-        "source": {"configMap": {"name": APPLICATION}},
-        "backup": {"method": "physical"},
-        "applicationSelector": {"matchLabels": {"app": APPLICATION}},
-    }
-    kubectl.apply(config_map, resource("Migration", APPLICATION, spec), namespace=cluster.namespace)
-
-    def migration() -> Object:
-        found = kubectl.need("migration", APPLICATION, cluster.namespace)
-        if holds(found, "Stalled"):
-            raise DevError(f"the Migration failed: {found['status']}")
-        return found
+    files = {**FIRST_MIGRATION, "002_note.sql": "ALTER TABLE t1 ADD COLUMN note text;"}
+    settings = {"backup": {"method": "physical"}, "applicationSelector": {"matchLabels": {"app": APPLICATION}}}
+    _apply_migration(cluster, files, settings)
 
     def wait_for_replicas(count: int) -> float:
         def is_scaled() -> bool:
-            migration()
+            _read_migration(cluster)
             return bool(kubectl.need("deployment", APPLICATION, cluster.namespace)["spec"]["replicas"] == count)
 
         wait(f"the application with {count} replicas", is_scaled, timeout=TIMEOUT, poll=0.25)
@@ -140,6 +153,6 @@ def migrate(cluster: Cluster) -> float:
 
     stopped = wait_for_replicas(0)
     started = wait_for_replicas(1)
-    wait("the end of the Migration", lambda: holds(migration(), "Ready"), timeout=TIMEOUT)
+    _wait_for_migration(cluster)
     cluster.database().execute("SELECT note FROM t1 LIMIT 1")
     return started - stopped
