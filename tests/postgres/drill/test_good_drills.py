@@ -189,7 +189,7 @@ def test_cli_runs_a_drill_with_local_programs(source: Postgres, tmp_path: Path) 
     where = ("--store", str(place), "--folder", str(work_folder))
     output = matriarch("drill", *where, "--query", "SELECT 'app' = current_database()")
     assert made.body.file in output
-    assert "1 queries found no fault" in output
+    assert "1 query found no fault" in output
     output = matriarch("drill", *where, "--query", "SELECT false", code=1)
     assert "Query 1 failed" in output
     assert left(work_folder) == []

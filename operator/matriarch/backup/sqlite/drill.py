@@ -13,6 +13,7 @@ from matriarch.backup.sqlite import restore
 from matriarch.backup.sqlite.scratch import scratch_database
 from matriarch.common.cancellation import StopFlag
 from matriarch.common.errors import Corrupt, MatriarchError, Refused
+from matriarch.common.plural import counted
 from matriarch.common.progress import ProgressTracker, duration
 from matriarch.common.reasons import Reason
 from matriarch.common.scratch import require_scratch
@@ -49,9 +50,10 @@ def drill(
 
 
 def summarize_drill(done: DrillResult) -> str:
+    queries = counted(done.queries, "query", plural="queries")
     return (
-        f"{done.backup_name} was restored in {duration(done.recovery)}. It has {done.tables} tables; the integrity "
-        f"check, the row counts and {done.queries} queries found no fault."
+        f"{done.backup_name} was restored in {duration(done.recovery)}. It has {counted(done.tables, 'table')}; "
+        f"the integrity check, the row counts and {queries} found no fault."
     )
 
 

@@ -13,6 +13,7 @@ from __future__ import annotations
 from dataclasses import replace
 from datetime import timedelta
 
+from matriarch.common.plural import counted
 from matriarch.decide.jobs import Phase, why_failed
 from matriarch.decide.migration.advice import physical_rollback, with_next_step
 from matriarch.decide.migration.backups import needs_catch_up
@@ -152,7 +153,7 @@ def _check(facts: MigrationFacts, run: Run) -> MigrationPlan:
     if facts.pending == 0:
         return _finish(facts, run)
     if run.check_only:
-        message = f"The database was restored, and {facts.pending} migrations are pending again."
+        message = f"The database was restored, and has {counted(facts.pending, 'pending migration')} again."
         return _fail(facts, run, Failure("DatabaseRestored", message))
     if facts.selector is not None and not facts.workloads:
         message = f"applicationSelector matches no Deployment or StatefulSet in this namespace. {_UNCHANGED}"

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from matriarch.backup.postgresql.drill.run import Clock, drill
+from matriarch.common.plural import counted
 from matriarch.common.progress import duration
 from matriarch.jobs.drill_memory import require_restore_fits
 from matriarch.jobs.drill_spec import DrillResult, DrillTask
@@ -20,8 +21,9 @@ async def run_drill(job: Job, task: DrillTask) -> Result:
 
 def summarize_drill(done: DrillResult, method: str) -> str:
     what = "replay" if method == "physical" else "load"
+    queries = counted(done.queries, "query", plural="queries")
     return (
         f"{done.backup_name} was restored in {duration(done.recovery)} ({duration(done.download)} to download "
-        f"and {duration(done.replay)} to {what} it). It has {done.tables} tables; pg_amcheck and "
-        f"{done.queries} queries found no fault. Newest transaction: {done.newest_transaction}."
+        f"and {duration(done.replay)} to {what} it). It has {counted(done.tables, 'table')}; pg_amcheck and "
+        f"{queries} found no fault. Newest transaction: {done.newest_transaction}."
     )
