@@ -21,6 +21,11 @@ async def start_pod(world, job, status):
     await world.kube.apply_status({"kind": "Job", "metadata": metadata, "status": started}, manager="jobs")
 
 
+def running(*, ready=True):
+    status = {"name": "backup", "image": "postgres", "imageID": "", "restartCount": 0, "ready": ready}
+    return {"phase": "Running", "containerStatuses": [status]}
+
+
 def container(job):
     return job["spec"]["template"]["spec"]["containers"][0]
 
@@ -35,7 +40,7 @@ async def test_a_running_backup_outlives_its_first_deadline(world):
     await world.credentials()
     await world.cluster()
     _, job = await start_backup(world)
-    await start_pod(world, job, {"phase": "Running"})
+    await start_pod(world, job, running())
     world.env.ahead[0] += 23 * HOUR
     await world.look("Backup", "by-hand")
     (job,) = await world.jobs("backup")
@@ -43,16 +48,28 @@ async def test_a_running_backup_outlives_its_first_deadline(world):
     assert {"name": "MATRIARCH_STALL_SECONDS", "value": str(24 * HOUR)} in container(job)["env"]
 
 
+async def test_a_backup_keeps_its_deadline_in_an_image_without_stall_detection(world):
+    await world.credentials()
+    await world.cluster(image="registry.example/postgres:old")
+    _, job = await start_backup(world)
+    await start_pod(world, job, running(ready=False))
+    world.env.ahead[0] += 23 * HOUR
+    await world.look("Backup", "by-hand")
+    (job,) = await world.jobs("backup")
+    assert job["spec"]["activeDeadlineSeconds"] == 24 * HOUR
+    assert "matriarch.common.stalls" in container(job)["readinessProbe"]["exec"]["command"][-1]
+
+
 async def test_a_running_drill_outlives_its_default_timeout(world):
     _, _, job = await start_drill(world, drill={"cron": DRILL["cron"]})
-    await start_pod(world, job, {"phase": "Running"})
+    await start_pod(world, job, running())
     _, job = await drill_after(world, 4 * HOUR)
     assert min(job["spec"]["activeDeadlineSeconds"], task(job).drill.timeout) > 7 * HOUR
 
 
 async def test_a_drill_keeps_the_timeout_that_the_user_set(world):
     _, _, job = await start_drill(world, drill={**DRILL, "timeoutSeconds": 4 * HOUR})
-    await start_pod(world, job, {"phase": "Running"})
+    await start_pod(world, job, running())
     _, later = await drill_after(world, 4 * HOUR)
     assert later["spec"]["activeDeadlineSeconds"] == job["spec"]["activeDeadlineSeconds"]
     assert task(job).drill.timeout == 4 * HOUR

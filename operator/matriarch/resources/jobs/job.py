@@ -15,7 +15,7 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from matriarch.api.cluster.spec import DatabaseCluster
-from matriarch.common.stalls import STALL_VARIABLE
+from matriarch.common import stalls
 from matriarch.common.units import quantity
 from matriarch.decide.objects import owner_references
 from matriarch.postgres.config.preload import PRELOAD_VARIABLE, custom_libraries
@@ -132,7 +132,7 @@ class JobTemplate:
 
 
 def job(template: JobTemplate) -> Object:
-    """Build the Job to create. Only `suspend` is changed afterwards."""
+    """Build the Job to create. Only `suspend` and the deadline are changed afterwards."""
     spec: Object = {
         "backoffLimit": RETRIES,
         "activeDeadlineSeconds": template.deadline,
@@ -311,7 +311,7 @@ def _container(template: JobTemplate) -> Object:
             env.append({"name": PRELOAD_VARIABLE, "value": ",".join(custom)})
         env += environment(spec.env)
     if template.longest_deadline is not None:
-        env.append({"name": STALL_VARIABLE, "value": str(template.deadline)})
+        env.append({"name": stalls.STALL_VARIABLE, "value": str(template.deadline)})
     resources = {"requests": dict(template.requests), "limits": {"memory": template.memory}}
     mounts: list[Object] = [{"name": "tmp", "mountPath": "/tmp"}]  # noqa: S108 - as above
     if template.tls is not None:
@@ -324,7 +324,7 @@ def _container(template: JobTemplate) -> Object:
         mounts.append({"name": "member", "mountPath": MEMBER_PATH, "readOnly": True})
     if template.fills is not None:
         mounts.append({"name": "data", "mountPath": MEMBER_PATH})
-    return {
+    container: Object = {
         "name": CONTAINER,
         "image": template.image,
         "imagePullPolicy": "IfNotPresent",
@@ -334,6 +334,20 @@ def _container(template: JobTemplate) -> Object:
         "securityContext": container_security(),
         "terminationMessagePolicy": "File",
         "volumeMounts": mounts,
+    }
+    has_custom_image = template.database_cluster is not None and template.database_cluster.spec.image is not None
+    if template.longest_deadline is not None and has_custom_image:
+        container["readinessProbe"] = _stall_detection_probe()
+    return container
+
+
+def _stall_detection_probe() -> Object:
+    """Return a probe that fails in an image before 0.6. Such a Job cannot notice a stall, so its deadline must stay."""
+    return {
+        "exec": {"command": ["python", "-c", f"import {stalls.__name__}"]},
+        "initialDelaySeconds": 300,
+        "periodSeconds": 600,
+        "timeoutSeconds": 60,
     }
 
 
