@@ -1,0 +1,36 @@
+"""Name the way out of Citus's refusals. Most have no SQLSTATE of their own, and Citus does not translate them."""
+
+from __future__ import annotations
+
+import re
+
+from matriarch.common.error_text import safe_error_text
+
+GUIDE = "docs/advanced/citus-applications.md"
+TRIGGER_PARAMETER = "citus.enable_unsafe_triggers"
+TRIGGER_RISK = (
+    "A trigger then runs on the shards: it may use only rows with the same shard key, and on a reference table it must "
+    "give each copy the same values, which now() does not"
+)
+ALLOW_TRIGGERS = f'Set `{TRIGGER_PARAMETER}: "on"` in spec.parameters. {TRIGGER_RISK}'
+
+_WAYS_OUT = {
+    r"triggers are not supported|because it has triggers": ALLOW_TRIGGERS,
+    r"ADD COLUMN commands involving (identity|serial)": (
+        "Add a plain column, fill it, and then set its default to nextval() of a new sequence"
+    ),
+    r"(involving|table with) identity column": (
+        f"Drop the identity, undistribute the table, and add the identity again, as in {GUIDE}#identity-columns"
+    ),
+    r"modifying the partition value": (
+        "Leave the shard key out of SET, even if its value is the same. To change it, delete the row and insert it "
+        f"again. See {GUIDE}#orms"
+    ),
+    r"complex joins are only supported|requires repartitioning": "Join the sharded tables on their shard keys too",
+}
+
+
+def way_out(error: Exception) -> str:
+    """Return the sentences to append to the error's message, without the last full stop. Empty if none is known."""
+    message = safe_error_text(error)
+    return next((f". {text}" for pattern, text in _WAYS_OUT.items() if re.search(pattern, message)), "")
