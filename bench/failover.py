@@ -56,7 +56,7 @@ from dev.host import PROJECT, DevError
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
 
-    from dev.clusters.cluster import Ground
+    from dev.clusters.cluster import KubeCluster
 
 RECORDS = PROJECT / "build" / "failover.jsonl"
 PUBLISHED = PROJECT / "bench" / "results" / "failover.jsonl"
@@ -189,34 +189,34 @@ def over(args: argparse.Namespace) -> bool:
     return args.minutes is not None and time.monotonic() - STARTED > 60 * args.minutes
 
 
-def ours(ground: Ground, args: argparse.Namespace, logs: Path, found: list[Record]) -> None:
+def ours(kube_cluster: KubeCluster, args: argparse.Namespace, logs: Path, found: list[Record]) -> None:
     """Measure Matriarch, appending the records to `found`."""
-    contender = Matriarch(ground, args.namespace, args.cluster, pooler=args.pooler, archive=args.archive)
+    contender = Matriarch(kube_cluster, args.namespace, args.cluster, pooler=args.pooler, archive=args.archive)
     contender.prepare()
-    bench = Bench(contender.cluster, ground.nodes, logs, through=contender.database, idle=args.idle)
+    bench = Bench(contender.cluster, kube_cluster.nodes, logs, through=contender.database, idle=args.idle)
     chosen = {"pooler": args.pooler, "archive": args.archive, "idle": args.idle}
     settings = " ".join(name for name, is_on in chosen.items() if is_on)
     measure(Series(bench, contender.recover, "matriarch", settings, revision(), args.records, found), args)
 
 
 @contextlib.contextmanager
-def peer_installed(ground: Ground, args: argparse.Namespace) -> Iterator[str]:
+def peer_installed(kube_cluster: KubeCluster, args: argparse.Namespace) -> Iterator[str]:
     """Provide what the peer's clusters need, and yield the image of their instances."""
     if args.peer == PATRONI:
-        yield load_image(ground)
+        yield load_image(kube_cluster)
         return
     # It gets two replicas like Matriarch's operator. A single one on the primary's node could not replace that node.
-    with installation.installed(ground, args.peer_manifest, args.peer_image, replicas=2):
-        yield ground.load_postgres("17")
+    with installation.installed(kube_cluster, args.peer_manifest, args.peer_image, replicas=2):
+        yield kube_cluster.load_postgres("17")
 
 
-def peers(ground: Ground, image: str, args: argparse.Namespace, logs: Path, found: list[Record]) -> None:
+def peers(kube_cluster: KubeCluster, image: str, args: argparse.Namespace, logs: Path, found: list[Record]) -> None:
     """Measure the peer on temporary clusters, appending the records to `found`."""
     every = ("default", "fastest") if args.peer_settings == "both" else (args.peer_settings,)
     count = args.peer_clusters
     groups = [
         [
-            Peer(ground, f"{args.namespace}-{args.peer}-{settings}-{n}", settings, image, product=args.peer)
+            Peer(kube_cluster, f"{args.namespace}-{args.peer}-{settings}-{n}", settings, image, product=args.peer)
             for n in range(count)
         ]
         for settings in every
@@ -233,7 +233,7 @@ def peers(ground: Ground, image: str, args: argparse.Namespace, logs: Path, foun
 
 def _peers_runs(batch: Sequence[Peer], args: argparse.Namespace, logs: Path, found: list[Record]) -> None:
     alone = len(batch) == 1
-    local = batch[0].ground.nodes
+    local = batch[0].kube_cluster.nodes
     nodes = local if alone or local is None else parallel_series.Shared(local, len(batch))
 
     def series(peer: Peer) -> Series:
@@ -308,13 +308,13 @@ def main(arguments: Sequence[str] | None = None) -> int:
     with Ended("failover") as ended:
         if args.peer_manifest:
             installation.read_manifest(args.peer_manifest)  # refuse a wrong file before the long runs
-        ground = kubernetes(args.name)
+        kube_cluster = kubernetes(args.name)
         logs = Path(tempfile.mkdtemp(prefix="failover-"))
         if not args.only_peer:
-            ours(ground, args, logs / "matriarch", own)
+            ours(kube_cluster, args, logs / "matriarch", own)
         if args.peer:
-            with peer_installed(ground, args) as image:
-                peers(ground, image, args, logs / args.peer, others)
+            with peer_installed(kube_cluster, args) as image:
+                peers(kube_cluster, image, args, logs / args.peer, others)
         if not own and not others:
             raise DevError("the time was over before the first run")
     if not args.json:

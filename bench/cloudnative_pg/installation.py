@@ -11,7 +11,7 @@ import yaml
 
 from bench.cloudnative_pg.manifests import GROUP, operator_deployment
 from dev.clients.kubectl import Kubectl, Object
-from dev.clusters.cluster import Ground
+from dev.clusters.cluster import KubeCluster
 from dev.containers import images
 from dev.host import DevError, say
 
@@ -31,9 +31,9 @@ def read_manifest(path: Path) -> list[Object]:
 
 
 @contextlib.contextmanager
-def installed(ground: Ground, manifest: Path, image: str, *, replicas: int) -> Iterator[None]:
+def installed(kube_cluster: KubeCluster, manifest: Path, image: str, *, replicas: int) -> Iterator[None]:
     """Run the operator inside the block. Its CRDs are deleted afterwards, because they shadow three of our kinds."""
-    if ground.nodes is None:  # Deleting the CRDs would delete a user's own clusters.
+    if kube_cluster.nodes is None:  # Deleting the CRDs would delete a user's own clusters.
         raise DevError("CloudNativePG is installed only on the local Kubernetes (CLUSTER=kubebox)")
     if "/" not in image:
         raise DevError(f"give the full name of {image}, such as ghcr.io/cloudnative-pg/cloudnative-pg:1.30.0")
@@ -43,8 +43,8 @@ def installed(ground: Ground, manifest: Path, image: str, *, replicas: int) -> I
     ]
     archived = images.archived(image)
     images.export(archived)
-    ground.load(archived)
-    kubectl = Kubectl(ground.kubeconfig)
+    kube_cluster.load(archived)
+    kubectl = Kubectl(kube_cluster.kubeconfig)
     say(f"installing CloudNativePG from {image}")
     try:
         kubectl.run("apply", "--server-side", "--force-conflicts", "-f", "-", stdin=_as_list(objects), timeout=180)

@@ -79,9 +79,9 @@ def main(arguments: Sequence[str] | None = None) -> int:
     args = parser.parse_args(arguments)
     seen: list[Creation] = []
     with Ended("creation") as ended:
-        ground = kubernetes(args.name)
-        install.Helm(ground.kubeconfig).install(install.values(ground.load_images()))
-        kubectl = Kubectl(ground.kubeconfig)
+        kube_cluster = kubernetes(args.name)
+        install.Helm(kube_cluster.kubeconfig).install(install.values(kube_cluster.load_images()))
+        kubectl = Kubectl(kube_cluster.kubeconfig)
         for number in range(args.runs):
             seen.append(measure(kubectl, args.instances))
             print(f"run {number + 1}: ready after {seen[-1].ready:.1f} s", file=sys.stderr, flush=True)

@@ -99,8 +99,8 @@ def main() -> int:
         product.prepare()
         try:
             product.cluster.patch({"parameters": {"log_connections": "on", "log_disconnections": "on"}})
-            assert product.ground.nodes is not None
-            Archive(product.cluster, product.ground.nodes).begin()
+            assert product.kube_cluster.nodes is not None
+            Archive(product.cluster, product.kube_cluster.nodes).begin()
             measure(product.cluster, args.minutes, results)
         finally:
             product.remove()

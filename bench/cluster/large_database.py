@@ -33,7 +33,7 @@ from bench.soak.peaks import PodPeaks
 from dev.clients.kubectl import Kubectl
 from dev.clients.product import Cluster, resource, s3_store
 from dev.clusters import install
-from dev.clusters.cluster import Ground
+from dev.clusters.cluster import KubeCluster
 from dev.clusters.ownership import delete_namespace, own_namespace
 from dev.host import DevError, say
 from dev.servers.s3 import S3Server
@@ -127,11 +127,11 @@ def measure(cluster: Cluster, cgroup: str, tables: int, result: SizeResult) -> N
     result.lost = len(figures.lost)
 
 
-def run_size(ground: Ground, megabytes: int, result: SizeResult) -> None:
-    if ground.nodes is None:
+def run_size(kube_cluster: KubeCluster, megabytes: int, result: SizeResult) -> None:
+    if kube_cluster.nodes is None:
         raise DevError("the memory of Pods can be read only on the local Kubernetes")
-    cluster = Cluster(Kubectl(ground.kubeconfig), NAMESPACE, "orders")
-    server = ground.s3()
+    cluster = Cluster(Kubectl(kube_cluster.kubeconfig), NAMESPACE, "orders")
+    server = kube_cluster.s3()
     server.make_bucket(BUCKET)
     own_namespace(cluster.kubectl, NAMESPACE, empty=True)
     try:
@@ -140,7 +140,7 @@ def run_size(ground: Ground, megabytes: int, result: SizeResult) -> None:
         say(f"loading {megabytes} MB")
         tables = steps.load_tables(cluster.database(), megabytes)
         result.database_bytes = cluster.database().value("SELECT pg_database_size(current_database())")
-        measure(cluster, ground.nodes.cluster.cgroup, tables, result)
+        measure(cluster, kube_cluster.nodes.cluster.cgroup, tables, result)
     finally:
         delete_namespace(cluster.kubectl, NAMESPACE)
         empty_bucket(server)
@@ -153,11 +153,11 @@ def main() -> int:
     args = parser.parse_args()
     results: list[SizeResult] = []
     with Ended("large_database") as ended:
-        ground = kubernetes(args.name)
-        install.Helm(ground.kubeconfig).install(install.values(ground.load_images()))
+        kube_cluster = kubernetes(args.name)
+        install.Helm(kube_cluster.kubeconfig).install(install.values(kube_cluster.load_images()))
         for megabytes in args.megabytes:
             results.append(SizeResult())
-            run_size(ground, megabytes, results[-1])
+            run_size(kube_cluster, megabytes, results[-1])
     sizes = [asdict(result) for result in results]
     print(json.dumps({"machine": machine(), "revision": revision(), "sizes": sizes, **ended.why}))
     return ended.code

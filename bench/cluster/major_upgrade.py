@@ -28,7 +28,7 @@ from bench.common.load import Load
 from dev.clients.kubectl import Kubectl, Object, wait
 from dev.clients.product import Cluster, s3_store
 from dev.clusters import install
-from dev.clusters.cluster import Ground
+from dev.clusters.cluster import KubeCluster
 from dev.clusters.ownership import own_namespace
 from dev.host import DevError, say
 
@@ -41,11 +41,11 @@ TABLE = """
 """
 
 
-def create_cluster(ground: Ground, cluster: Cluster, gigabytes: int) -> None:
-    images = ground.load_images() | {"postgres-18": ground.load_postgres("18")}
-    install.Helm(ground.kubeconfig).install(install.values(images))
+def create_cluster(kube_cluster: KubeCluster, cluster: Cluster, gigabytes: int) -> None:
+    images = kube_cluster.load_images() | {"postgres-18": kube_cluster.load_postgres("18")}
+    install.Helm(kube_cluster.kubeconfig).install(install.values(images))
     own_namespace(cluster.kubectl, NAMESPACE)
-    server = ground.s3()
+    server = kube_cluster.s3()
     server.make_bucket(BUCKET)
     keys = {"ACCESS_KEY_ID": server.access_key, "SECRET_ACCESS_KEY": server.secret_key}
     secret = {"apiVersion": "v1", "kind": "Secret", "metadata": {"name": "s3"}, "stringData": keys}
@@ -96,10 +96,10 @@ def main() -> int:
     args = parser.parse_args()
     results: dict[str, Any] = {"machine": machine(), "revision": revision()}
     with Ended("major_upgrade") as ended, tempfile.TemporaryDirectory() as folder:
-        ground = kubernetes(args.name)
-        cluster = Cluster(Kubectl(ground.kubeconfig), NAMESPACE, "orders")
+        kube_cluster = kubernetes(args.name)
+        cluster = Cluster(Kubectl(kube_cluster.kubeconfig), NAMESPACE, "orders")
         try:
-            create_cluster(ground, cluster, args.gigabytes)
+            create_cluster(kube_cluster, cluster, args.gigabytes)
             results |= measure(cluster, Path(folder) / "load.log")
         finally:
             cluster.kubectl.run("delete", "namespace", NAMESPACE, "--ignore-not-found", "--wait=false")

@@ -110,10 +110,10 @@ def main() -> int:
     args = parser.parse_args()
     results: dict[str, Any] = {"machine": machine(), "revision": revision()}
     with Ended("online_import") as ended, tempfile.TemporaryDirectory() as folder:
-        ground = kubernetes(args.name)
+        kube_cluster = kubernetes(args.name)
         log = Path(folder) / "load.log"
-        install.Helm(ground.kubeconfig).install(install.values(ground.load_images()))
-        kubectl = Kubectl(ground.kubeconfig)
+        install.Helm(kube_cluster.kubeconfig).install(install.values(kube_cluster.load_images()))
+        kubectl = Kubectl(kube_cluster.kubeconfig)
         own_namespace(kubectl, NAMESPACE, empty=True)
         imported = Import(Cluster(kubectl, NAMESPACE, "orders"))
         try:

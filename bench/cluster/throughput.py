@@ -143,8 +143,8 @@ def parser() -> argparse.ArgumentParser:
 
 def run(args: argparse.Namespace, pairs: list[tuple[float, float]]) -> dict[str, dict[str, float]]:
     """Append each (ours, plain) pair to `pairs` as it completes, and return the idle usage."""
-    ground = kubernetes(args.name)
-    ours = Matriarch(ground, args.namespace, args.cluster)
+    kube_cluster = kubernetes(args.name)
+    ours = Matriarch(kube_cluster, args.namespace, args.cluster)
     ours.prepare()
     cluster = ours.cluster
     plain = Plain(cluster)

@@ -17,7 +17,7 @@ from bench.history.scene import revive
 from bench.patroni.cluster import Patroni
 from dev.clients.kubectl import Kubectl, wait
 from dev.clients.product import Cluster, Database, cluster_manifest
-from dev.clusters import cluster as grounds
+from dev.clusters import cluster as kube_clusters
 from dev.clusters import install
 from dev.clusters.ownership import own_namespace
 from dev.host import PROJECT, DevError, run, say, succeeds
@@ -26,7 +26,7 @@ from dev.kubebox import names
 
 if TYPE_CHECKING:
     from bench.patroni.manifests import Settings
-    from dev.clusters.cluster import Ground, Nodes
+    from dev.clusters.cluster import KubeCluster, Nodes
 
 PATRONI = "patroni"
 CLOUDNATIVE_PG = "cloudnative-pg"
@@ -43,7 +43,7 @@ def cluster_name(given: str | None, *, demo_is_up: bool) -> str:
     return given or (DEMO if demo_is_up else OWN)
 
 
-def kubernetes(given: str | None) -> Ground:
+def kubernetes(given: str | None) -> KubeCluster:
     """Reuse or start a Kubernetes cluster. It stays up for the next run.
 
     Faults left by a killed run are removed, such as a stopped API server, a partition or a full volume.
@@ -52,13 +52,13 @@ def kubernetes(given: str | None) -> Ground:
     demo = names.registered().get(DEMO)
     name = cluster_name(given, demo_is_up=demo is not None and lifecycle.healthy(demo))
     if name == DEMO and demo is not None and not given:
-        return grounds.find(DEMO)  # `up` could replace the user's demo cluster if it responds slowly
+        return kube_clusters.find(DEMO)  # `up` could replace the user's demo cluster if it responds slowly
     if not given:
         revive(name)
-    ground = grounds.up(name)
+    kube_cluster = kube_clusters.up(name)
     if name != DEMO:
         say(f"Kubernetes `{name}` stays up for the next run; `make cluster-down NAME={name}` deletes it")
-    return ground
+    return kube_cluster
 
 
 def revision() -> str:
@@ -83,7 +83,7 @@ def machine() -> str:
 class Matriarch:
     """A three-instance DatabaseCluster, built from this tree. `archive` enables WAL archiving to S3."""
 
-    ground: Ground
+    kube_cluster: KubeCluster
     namespace: str
     name: str
     pooler: bool = False
@@ -94,7 +94,7 @@ class Matriarch:
 
     @property
     def kubectl(self) -> Kubectl:
-        return Kubectl(self.ground.kubeconfig)
+        return Kubectl(self.kube_cluster.kubeconfig)
 
     @property
     def cluster(self) -> Cluster:
@@ -114,14 +114,14 @@ class Matriarch:
 
     def _install(self) -> None:
         if not self.images:
-            self.images = self.ground.load_images()
-            install.Helm(self.ground.kubeconfig).install(install.values(self.images))
+            self.images = self.kube_cluster.load_images()
+            install.Helm(self.kube_cluster.kubeconfig).install(install.values(self.images))
 
     @property
     def _nodes(self) -> Nodes:
-        if self.ground.nodes is None:
+        if self.kube_cluster.nodes is None:
             raise DevError("--archive needs the local Kubernetes that dev/kubebox makes, for its S3 server")
-        return self.ground.nodes
+        return self.kube_cluster.nodes
 
     def _spec(self) -> dict[str, Any]:
         spec: dict[str, Any] = {"storage": {"size": VOLUME}}
@@ -180,7 +180,7 @@ def replaced(uri: str, service: str) -> str:
 class Peer:
     """Patroni or CloudNativePG with one of its settings. `image` is that of the instances."""
 
-    ground: Ground
+    kube_cluster: KubeCluster
     namespace: str
     settings: str
     image: str
@@ -190,7 +190,7 @@ class Peer:
     @property
     def cluster(self) -> Patroni | CloudNativePG:
         kind = Patroni if self.product == PATRONI else CloudNativePG
-        return kind(Kubectl(self.ground.kubeconfig), self.namespace)
+        return kind(Kubectl(self.kube_cluster.kubeconfig), self.namespace)
 
     def renew(self) -> None:
         """Recreate the three-instance cluster, with one retry."""

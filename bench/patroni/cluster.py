@@ -15,7 +15,7 @@ from bench.availability.placement import holds_ready
 from bench.patroni.manifests import LABELS, NAME, REST_PORT, VOLUME, Settings, objects
 from dev.clients.kubectl import Kubectl, Object, wait
 from dev.clients.product import Database, cluster_manifest
-from dev.clusters.cluster import Ground
+from dev.clusters.cluster import KubeCluster
 from dev.clusters.ownership import own_namespace
 from dev.containers import images
 from dev.host import DevError
@@ -25,12 +25,12 @@ CONTAINERFILE = Path(__file__).with_name("Containerfile")
 SELECTOR = ",".join(f"{key}={value}" for key, value in LABELS.items())
 
 
-def load_image(ground: Ground) -> str:
+def load_image(kube_cluster: KubeCluster) -> str:
     """Build the Patroni image if necessary, load it on every node, and return its name."""
-    if ground.nodes is None:
+    if kube_cluster.nodes is None:
         raise DevError("the peer is measured on the local Kubernetes alone (CLUSTER=kubebox)")
     image = images.build_file("patroni", CONTAINERFILE)
-    nodeimages.load(ground.nodes.cluster, [image.archive])
+    nodeimages.load(kube_cluster.nodes.cluster, [image.archive])
     return image.name
 
 

@@ -127,12 +127,12 @@ def main() -> int:
     recorder = Recorder(args.samples)
     recorder.append(results)
     with Ended("soak") as ended:
-        ground = kubernetes(args.name)
-        if ground.nodes is None:
+        kube_cluster = kubernetes(args.name)
+        if kube_cluster.nodes is None:
             raise DevError("The soak reads processes and logs on this machine, so it needs the local Kubernetes.")
         say("deploying the production sample")
-        workload = deploy(ground)
-        soak(workload, Probes(workload, ground.nodes), recorder, args.minutes, results)
+        workload = deploy(kube_cluster)
+        soak(workload, Probes(workload, kube_cluster.nodes), recorder, args.minutes, results)
     checks = check_growth(recorder.samples) | check_requests(recorder.samples)
     results |= {
         "measured_and_allowed": {n: [round(c.measured, 1), round(c.allowed, 1)] for n, c in checks.items() if c},

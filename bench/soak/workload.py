@@ -13,7 +13,7 @@ import yaml
 from dev.clients.kubectl import Kubectl, Object, holds, wait
 from dev.clients.product import Cluster, Database, resource
 from dev.clusters import install
-from dev.clusters.cluster import Ground
+from dev.clusters.cluster import KubeCluster
 from dev.clusters.ownership import own_namespace
 from dev.host import PROJECT, DevError
 
@@ -91,11 +91,11 @@ def manifests(endpoint: str, bucket: str) -> list[Object]:
     return [cluster, schedule, maintenance, resource("DatabaseRole", ROLE, role)]
 
 
-def deploy(ground: Ground) -> Workload:
+def deploy(kube_cluster: KubeCluster) -> Workload:
     """Install the operator and the sample, and wait for the first backup."""
-    kubectl = Kubectl(ground.kubeconfig)
-    s3 = ground.s3()
-    install.Helm(ground.kubeconfig).install(install.values(ground.load_images()))
+    kubectl = Kubectl(kube_cluster.kubeconfig)
+    s3 = kube_cluster.s3()
+    install.Helm(kube_cluster.kubeconfig).install(install.values(kube_cluster.load_images()))
     own_namespace(kubectl, NAMESPACE, empty=True)
     cluster = Cluster(kubectl, NAMESPACE, "orders")
     workload = Workload(cluster, f"soak-{uuid.uuid4().hex[:8]}")  # the sample would restore an earlier run's backups

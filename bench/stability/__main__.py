@@ -78,13 +78,13 @@ def _run(case: Case, product: Matriarch | Peer, nodes: Nodes, args: argparse.Nam
 
 def _measure(cases: Sequence[Case], args: argparse.Namespace) -> Iterator[Result]:
     need_tools("pgbench")
-    ground = kubernetes(args.name)
-    if ground.nodes is None:
+    kube_cluster = kubernetes(args.name)
+    if kube_cluster.nodes is None:
         raise DevError("these faults need the local Kubernetes; set CLUSTER=kubebox")
     product = (
-        Peer(ground, "stability-patroni", "default", load_image(ground))
+        Peer(kube_cluster, "stability-patroni", "default", load_image(kube_cluster))
         if args.peer
-        else Matriarch(ground, "stability", "stability", store=any(case.name == "slow-api" for case in cases))
+        else Matriarch(kube_cluster, "stability", "stability", store=any(case.name == "slow-api" for case in cases))
     )
     reusable = False
     try:
@@ -95,7 +95,7 @@ def _measure(cases: Sequence[Case], args: argparse.Namespace) -> Iterator[Result
                     product.limits = limits
                     product.renew()
                 say(f"{case.name}, run {number} of {args.runs}: {case.about}")
-                result = _run(case, product, ground.nodes, args)
+                result = _run(case, product, kube_cluster.nodes, args)
                 # A fence lengthens the wait before the next one, which would make later runs easier.
                 reusable = result.held and not result.new_epochs
                 yield result

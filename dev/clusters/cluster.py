@@ -91,7 +91,7 @@ class Nodes:
 
 
 @dataclass(frozen=True, slots=True)
-class Ground:
+class KubeCluster:
     """A running Kubernetes cluster. `nodes` is None if it does not support node faults."""
 
     kind: Kind
@@ -200,26 +200,26 @@ def check() -> Kind:
     return selection
 
 
-def up(name: str = "dev", *, nodes: int = 3) -> Ground:
+def up(name: str = "dev", *, nodes: int = 3) -> KubeCluster:
     """Return the named cluster, starting it if necessary."""
     selection = selected()
     if selection == "existing":
-        return Ground(selection, name, existing.kubeconfig())
+        return KubeCluster(selection, name, existing.kubeconfig())
     if selection == "kind":
-        return Ground(selection, name, kind.up(name))
+        return KubeCluster(selection, name, kind.up(name))
     cluster = lifecycle.up(name, nodes=nodes)
-    return Ground(selection, name, cluster.kubeconfig, Nodes(cluster))
+    return KubeCluster(selection, name, cluster.kubeconfig, Nodes(cluster))
 
 
-def find(name: str = "dev") -> Ground:
+def find(name: str = "dev") -> KubeCluster:
     """Return the named running cluster. Raises DevError if there is none."""
     if os.environ.get("CLUSTER") == "existing":
-        return Ground("existing", name, existing.kubeconfig())
+        return KubeCluster("existing", name, existing.kubeconfig())
     if name in names.registered():
         cluster = names.find(name)
-        return Ground("kubebox", name, cluster.kubeconfig, Nodes(cluster))
+        return KubeCluster("kubebox", name, cluster.kubeconfig, Nodes(cluster))
     if kind.kubeconfig(name).exists():
-        return Ground("kind", name, kind.kubeconfig(name))
+        return KubeCluster("kind", name, kind.kubeconfig(name))
     raise DevError(f"there is no cluster `{name}`; `make cluster NAME={name}` makes it")
 
 

@@ -65,7 +65,7 @@ class Helm:
 
 
 def values(images: Mapping[str, str]) -> dict[str, Any]:
-    """Return the chart's values for the image names from `Ground.load_images`."""
+    """Return the chart's values for the image names from `KubeCluster.load_images`."""
     repository, _, tag = images["operator"].rpartition(":")
     postgres = {"17": images["postgres"]} | ({"18": images["postgres-18"]} if "postgres-18" in images else {})
     return {"image": {"repository": repository, "tag": tag}, "postgres": {"images": postgres}}
@@ -86,12 +86,12 @@ def main() -> None:
     parser.add_argument("--postgres-18", action="store_true", help="also build and load the image of PostgreSQL 18")
     args = parser.parse_args()
     try:
-        ground = cluster.up(args.name)
-        images = ground.load_images()
+        kube_cluster = cluster.up(args.name)
+        images = kube_cluster.load_images()
         if args.postgres_18:
-            images["postgres-18"] = ground.load_postgres("18")
+            images["postgres-18"] = kube_cluster.load_postgres("18")
         say(f"helm upgrade --install {RELEASE} helm/matriarch --namespace {NAMESPACE}")
-        Helm(ground.kubeconfig).install(values(images))
+        Helm(kube_cluster.kubeconfig).install(values(images))
     except DevError as e:
         sys.exit(f"install: {e}")
-    print("\n".join(exports(ground.kubeconfig)))
+    print("\n".join(exports(kube_cluster.kubeconfig)))

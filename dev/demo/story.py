@@ -40,7 +40,7 @@ class Demo:
     """The state shared by the steps."""
 
     folder: Path
-    ground: cluster.Ground = field(init=False)
+    kube_cluster: cluster.KubeCluster = field(init=False)
     kubectl: Kubectl = field(init=False)
     image_names: dict[str, str] = field(init=False)
     seen: Figures = field(init=False)
@@ -74,8 +74,8 @@ class Demo:
 
     def kubernetes(self, step: Step) -> None:
         """Start the cluster unless it is running."""
-        self.ground = cluster.up(NAME)
-        self.kubectl = Kubectl(self.ground.kubeconfig)
+        self.kube_cluster = cluster.up(NAME)
+        self.kubectl = Kubectl(self.kube_cluster.kubeconfig)
         nodes = self.kubectl.list("node")
         version = nodes[0]["status"]["nodeInfo"]["kubeletVersion"]
         context = self.kubectl.run("config", "current-context").strip()
@@ -83,7 +83,7 @@ class Demo:
 
     def images(self, step: Step) -> None:
         """Load both images onto every node."""
-        self.image_names = self.ground.load_images()
+        self.image_names = self.kube_cluster.load_images()
         step.result = ", ".join(self.image_names.values())
 
     def operator(self, step: Step) -> None:
@@ -102,9 +102,9 @@ class Demo:
     def store(self, step: Step) -> None:
         """Start an S3 server in a Pod, with an empty bucket and a Secret with its keys."""
         server = s3_servers.VERSITYGW
-        if self.ground.kind == "kubebox":
+        if self.kube_cluster.kind == "kubebox":
             server = s3_servers.for_kubebox()
-            self.ground.load(server.local_image())
+            self.kube_cluster.load(server.local_image())
         self.s3.start(server, BUCKET)
         step.result = f"bucket {BUCKET} at {self.s3.endpoint}"
 

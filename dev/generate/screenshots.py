@@ -61,11 +61,11 @@ BLOCKING_CHAIN = (
 
 
 @contextlib.contextmanager
-def sample_cluster(ground: cluster.Ground) -> Iterator[Cluster]:
+def sample_cluster(kube_cluster: cluster.KubeCluster) -> Iterator[Cluster]:
     """Create the cluster `orders` with CodePal's rows, a backup schedule and a Migration."""
-    kubectl = Kubectl(ground.kubeconfig)
-    s3 = ground.s3()
-    install.Helm(ground.kubeconfig).install(install.values(ground.load_images()))
+    kubectl = Kubectl(kube_cluster.kubeconfig)
+    s3 = kube_cluster.s3()
+    install.Helm(kube_cluster.kubeconfig).install(install.values(kube_cluster.load_images()))
     say("creating the cluster")
     own_namespace(kubectl, NAMESPACE, empty=True)
     try:

@@ -23,7 +23,7 @@ def is_retryable(phase: str, error: BaseException) -> bool:
     if phase == "setup":
         allowed = isinstance(error, _SETUP_ERRORS)
     else:
-        # Teardown is never retried, because fixtures such as `lawful` check the failover protocol there.
+        # Teardown is never retried, because fixtures such as `protocol_check` check the failover protocol there.
         allowed = phase == "call" and isinstance(error, NotReadyError)
     # A timeout in a `finally` block replaces the failure that led there, so that failure must be retryable too.
     return allowed and (error.__context__ is None or is_retryable(phase, error.__context__))

@@ -92,7 +92,7 @@ class World:
                 queue.done(key)
         raise AssertionError("the controller's queue did not drain")
 
-    async def look(self, kind: str, name: str) -> Object:
+    async def reconcile(self, kind: str, name: str) -> Object:
         """Reconcile an object until it stops changing, and return it."""
         before = ""
         for _ in range(12):  # a reconciler may request an immediate requeue
@@ -222,7 +222,7 @@ S3: Object = {
 async def start_backup(world: World, name: str = "by-hand", **spec: object) -> tuple[Object, Object]:
     """Create and reconcile a Backup, and return it with its Job."""
     await world.make("Backup", name, {"cluster": "orders", **spec})
-    backup = await world.look("Backup", name)
+    backup = await world.reconcile("Backup", name)
     return backup, next(j for j in await world.jobs("backup") if j["metadata"]["ownerReferences"][0]["name"] == name)
 
 

@@ -312,13 +312,13 @@ async def test_back_up_by_keyboard(world: World, tab: Tab) -> None:
         await keyboard.press("Enter")
         await expect(tab.dialog.get_by_role("status")).to_contain_text("Pending")
         (name,) = {each["metadata"]["name"] for each in await world.kube.list("Backup", world.namespace)} - before
-        file = (await world.look("Backup", name))["status"]["backupName"]
+        file = (await world.reconcile("Backup", name))["status"]["backupName"]
         (job,) = [each for each in await world.jobs("backup") if each["metadata"]["ownerReferences"][0]["name"] == name]
         if succeeds:
             await world.finish(job, backup_result(file))
         else:
             await world.refuse(job, failure("backup", Reason.STORE_REFUSED, MARKUP))
-        await world.look("Backup", name)
+        await world.reconcile("Backup", name)
         await expect(tab.dialog.locator(".good" if succeeds else ".critical")).to_contain_text(
             file if succeeds else MARKUP
         )
@@ -370,9 +370,9 @@ async def test_restore_to_a_copy_never_replaces_the_cluster(world: World, tab: T
     await tab.audit("restore-progress")
     await world.serve("again")
     await world.serve_authority("again")
-    file = (await world.look("Restore", name))["status"]["backupName"]
+    file = (await world.reconcile("Restore", name))["status"]["backupName"]
     await world.finish(*await world.jobs("restore"), restored(file))
-    await world.look("Restore", name)
+    await world.reconcile("Restore", name)
     await tab.dialog.get_by_role("link", name="again").click()
     await expect(tab.page.locator("h1")).to_have_text("again: overview")
     await expect(tab.dialog).to_have_count(0)

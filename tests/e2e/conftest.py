@@ -22,7 +22,7 @@ NAME = os.environ.get("TEST_CLUSTER", "test")
 
 
 @pytest.fixture(scope="session")
-def ground() -> Iterator[cluster.Ground]:
+def kube_cluster() -> Iterator[cluster.KubeCluster]:
     """A dedicated three-node Kubernetes cluster. It keeps running afterwards if KEEP is set."""
     try:
         yield cluster.up(NAME)
@@ -34,46 +34,48 @@ def ground() -> Iterator[cluster.Ground]:
 
 
 @pytest.fixture(scope="session")
-def kubectl(ground: cluster.Ground) -> Kubectl:
-    return Kubectl(ground.kubeconfig)
+def kubectl(kube_cluster: cluster.KubeCluster) -> Kubectl:
+    return Kubectl(kube_cluster.kubeconfig)
 
 
 @pytest.fixture(scope="session")
-def nodes(ground: cluster.Ground) -> Nodes:
+def nodes(kube_cluster: cluster.KubeCluster) -> Nodes:
     """Node fault injection. Tests that need it are skipped on an external cluster."""
-    if ground.nodes is None:
+    if kube_cluster.nodes is None:
         pytest.skip("faults of nodes need the local Kubernetes")
-    return ground.nodes
+    return kube_cluster.nodes
 
 
 @pytest.fixture
-def lawful(ground: cluster.Ground, orders: Cluster, artifacts: Path) -> Iterator[None]:
+def protocol_check(kube_cluster: cluster.KubeCluster, orders: Cluster, artifacts: Path) -> Iterator[None]:
     """Replay the state transitions of the shared cluster's agents after a test, and check them against the protocol."""
-    if ground.nodes is None:  # an external cluster keeps no logs of deleted Pods
+    if kube_cluster.nodes is None:  # an external cluster keeps no logs of deleted Pods
         yield
         return
-    with PodLogs(ground.nodes.cluster.folder, orders.namespace, artifacts / "transitions") as logs:
+    with PodLogs(kube_cluster.nodes.cluster.folder, orders.namespace, artifacts / "transitions") as logs:
         yield
         assert logs.replayed().broken == ()
 
 
 @pytest.fixture(scope="session")
-def operator(ground: cluster.Ground, kubectl: Kubectl, name_of_18: str) -> Operator:
+def operator(kube_cluster: cluster.KubeCluster, kubectl: Kubectl, name_of_18: str) -> Operator:
     """The operator, built from the working tree and installed with its chart."""
     with lock(STATE / f"install-{NAME}.lock"):  # every parallel test worker runs this fixture
-        install.Helm(ground.kubeconfig).install(install.values(ground.load_images() | {"postgres-18": name_of_18}))
+        install.Helm(kube_cluster.kubeconfig).install(
+            install.values(kube_cluster.load_images() | {"postgres-18": name_of_18})
+        )
     return Operator(kubectl)
 
 
 @pytest.fixture(scope="session")
-def name_of_18(ground: cluster.Ground) -> str:
+def name_of_18(kube_cluster: cluster.KubeCluster) -> str:
     """The name under which the operator knows the image of PostgreSQL 18. Only `postgres_18` builds that image."""
-    return ground.postgres_name("18")
+    return kube_cluster.postgres_name("18")
 
 
 @pytest.fixture(scope="session")
-def postgres_18(ground: cluster.Ground, operator: Operator, name_of_18: str) -> str:
+def postgres_18(kube_cluster: cluster.KubeCluster, operator: Operator, name_of_18: str) -> str:
     """Put the image of PostgreSQL 18 on every node, so that clusters can have `version: "18"`. Return its name."""
     with lock(STATE / f"install-{NAME}.lock"):
-        assert ground.load_postgres("18") == name_of_18, "the sources changed after the operator was installed"
+        assert kube_cluster.load_postgres("18") == name_of_18, "the sources changed after the operator was installed"
     return name_of_18

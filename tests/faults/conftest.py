@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from tests.e2e.conftest import ground, kubectl, name_of_18, nodes, operator
+from tests.e2e.conftest import kube_cluster, kubectl, name_of_18, nodes, operator
 from tests.e2e.fixtures import artifacts, namespace, orders, pytest_runtest_makereport
 
 __all__ = [
     "artifacts",
-    "ground",
+    "kube_cluster",
     "kubectl",
     "name_of_18",
     "namespace",

@@ -7,14 +7,14 @@ import pytest
 from bench.history.ground import Ground
 from dev.clients.kubectl import Kubectl
 from dev.clients.product import Cluster
-from dev.clusters.cluster import Ground as Kubernetes
+from dev.clusters.cluster import KubeCluster
 from tests.e2e.fixtures import Operator
 
 
 @pytest.fixture(scope="module")
-def histories(ground: Kubernetes, kubectl: Kubectl, operator: Operator) -> Ground:
-    if ground.nodes is None:
+def histories(kube_cluster: KubeCluster, kubectl: Kubectl, operator: Operator) -> Ground:
+    if kube_cluster.nodes is None:
         pytest.skip("faults of nodes need the local Kubernetes")
-    made = Ground(kubectl, ground.nodes, Cluster(kubectl, "history", "history"))
+    made = Ground(kubectl, kube_cluster.nodes, Cluster(kubectl, "history", "history"))
     made.ready()
     return made

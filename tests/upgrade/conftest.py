@@ -56,7 +56,7 @@ def release_sources(release: Release, tmp_path_factory: pytest.TempPathFactory) 
 
 
 @pytest.fixture
-def ground(release_sources: Path) -> Iterator[cluster.Ground]:
+def kube_cluster(release_sources: Path) -> Iterator[cluster.KubeCluster]:
     """A new Kubernetes cluster. It depends on the release's sources so that a shallow clone fails before it starts."""
     cluster.down(CLUSTER_NAME)  # a run that was killed may have left an upgraded operator
     try:
@@ -66,23 +66,23 @@ def ground(release_sources: Path) -> Iterator[cluster.Ground]:
 
 
 @pytest.fixture
-def present(ground: cluster.Ground) -> Version:
-    names = ground.load_images()
-    return Version(ground.kubeconfig, install.CHART, names["operator"], names["postgres"])
+def present(kube_cluster: cluster.KubeCluster) -> Version:
+    names = kube_cluster.load_images()
+    return Version(kube_cluster.kubeconfig, install.CHART, names["operator"], names["postgres"])
 
 
 @pytest.fixture
-def released(ground: cluster.Ground, release_sources: Path) -> Version:
+def released(kube_cluster: cluster.KubeCluster, release_sources: Path) -> Version:
     operator, postgres = (
-        ground.load(images.build(images.Recipe(n, release_sources))) for n in ("operator", "postgres")
+        kube_cluster.load(images.build(images.Recipe(n, release_sources))) for n in ("operator", "postgres")
     )
-    return Version(ground.kubeconfig, release_sources / "helm" / "matriarch", operator, postgres)
+    return Version(kube_cluster.kubeconfig, release_sources / "helm" / "matriarch", operator, postgres)
 
 
 @pytest.fixture
-def namespace(ground: cluster.Ground, release: Release, request: pytest.FixtureRequest) -> Iterator[str]:
+def namespace(kube_cluster: cluster.KubeCluster, release: Release, request: pytest.FixtureRequest) -> Iterator[str]:
     """A namespace for restricted Pods. After a failure its objects and logs are written below `ARTIFACTS`."""
-    kubectl = Kubectl(ground.kubeconfig)
+    kubectl = Kubectl(kube_cluster.kubeconfig)
     failures = request.session.testsfailed
     name = own_namespace(
         kubectl, "matriarch-upgrade", empty=True, **{"pod-security.kubernetes.io/enforce": "restricted"}

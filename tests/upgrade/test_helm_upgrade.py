@@ -17,7 +17,7 @@ from bench.common.load import Load
 from dev.clients.kubectl import Kubectl, Object, wait
 from dev.clients.product import Cluster, one_shot, resource, s3_store
 from dev.clusters import install
-from dev.clusters.cluster import Ground
+from dev.clusters.cluster import KubeCluster
 from tests.compat.release import V0_3_FIRST, V0_4, V0_5, Release
 from tests.upgrade.application import Application
 from tests.upgrade.conftest import Version
@@ -32,11 +32,11 @@ FIELDS_OF_0_5 = {
 
 @pytest.mark.timeout(3000)  # includes building the images of both versions on a new machine
 def test_upgrade_under_write_load(
-    ground: Ground, namespace: str, release: Release, released: Version, present: Version, tmp_path: Path
+    kube_cluster: KubeCluster, namespace: str, release: Release, released: Version, present: Version, tmp_path: Path
 ) -> None:
     assert released.postgres_image != present.postgres_image, "the sources equal the release: nothing to upgrade"
     released.install()
-    cluster = create_cluster(ground, namespace, FIELDS_OF_0_5 if release == V0_5 else {})
+    cluster = create_cluster(kube_cluster, namespace, FIELDS_OF_0_5 if release == V0_5 else {})
     # 0.3.0-first has no DatabaseRole, Database or Migration.
     application = None if release == V0_3_FIRST else Application.install(cluster)
 
@@ -95,10 +95,10 @@ def test_upgrade_under_write_load(
     restore(cluster, "by-new-image", recovery_target, rows_at_target, present.postgres_image)
 
 
-def create_cluster(ground: Ground, namespace: str, overrides: Object) -> Cluster:
+def create_cluster(kube_cluster: KubeCluster, namespace: str, overrides: Object) -> Cluster:
     """Create three instances with a pooler, an S3 store and WAL archiving."""
-    kubectl = Kubectl(ground.kubeconfig)
-    server = ground.s3()
+    kubectl = Kubectl(kube_cluster.kubeconfig)
+    server = kube_cluster.s3()
     server.make_bucket(BUCKET)
     keys = {"ACCESS_KEY_ID": server.access_key, "SECRET_ACCESS_KEY": server.secret_key}
     secret = {"apiVersion": "v1", "kind": "Secret", "metadata": {"name": "s3"}, "stringData": keys}

@@ -77,15 +77,15 @@ class Orders:
         await self.add_key()
         await self.create(fromStore="Required")
         name = (await self.search())["status"]["bootstrap"]["restore"]
-        await self.world.look("Restore", name)
+        await self.world.reconcile("Restore", name)
         return name, (await self.world.jobs("verify"))[0]
 
     async def restoring(self, method: str) -> Object:
         name, job = await self.begin_restore(method)
         await self.world.finish(job, backup_result(file_of(2), task="verify"))
-        await self.world.look("Restore", name)
+        await self.world.reconcile("Restore", name)
         await self.reconcile()
-        return await self.world.look("Restore", name)
+        return await self.world.reconcile("Restore", name)
 
 
 @pytest.fixture
@@ -149,7 +149,7 @@ async def test_losing_the_writes_of_a_failed_backup_needs_consent(orders: Orders
 async def test_a_failed_check_is_retried_by_deleting_the_restore(orders: Orders, world: World) -> None:
     name, job = await orders.begin_restore("physical")
     await world.refuse(job, failure("verify", Reason.WAL_MISSING, "A segment is missing."))
-    await world.look("Restore", name)
+    await world.reconcile("Restore", name)
     assert condition(await orders.reconcile(), "Stalled") == ("True", "RestoreFailed")
     assert await orders.get("Lease") is None
     await world.kube.delete("Restore", world.namespace, name)
@@ -172,9 +172,9 @@ async def test_the_last_commit_and_later_writes_are_reported(orders: Orders, wor
     result = recovered(file_of(2))
     (job,) = await world.jobs("restore")
     await world.finish(job, replace(result, recover=replace(result.recover, not_restored=missing)))
-    await world.look("Restore", name)
+    await world.reconcile("Restore", name)
     await serve(world, "orders")
-    restore = await world.look("Restore", name)
+    restore = await world.reconcile("Restore", name)
     cluster = await orders.reconcile()
     assert result.recover.last_commit in cluster["status"]["bootstrap"]["message"]
     world.env.ahead[0] = 600  # the first backup is no longer awaited
@@ -201,7 +201,7 @@ async def test_an_unfinished_logical_restore_never_exposes_the_empty_database(or
     await orders.patch(spec={"bootstrap": None})
     assert condition(await orders.reconcile(), "Stalled") == ("True", "RestoreFailed")
     await world.make("Backup", "early", {"cluster": "orders"})
-    assert condition(await world.look("Backup", "early"), "Ready")[1] == "RestoreInProgress"
+    assert condition(await world.reconcile("Backup", "early"), "Ready")[1] == "RestoreInProgress"
     assert (await orders.get("Lease"))["metadata"]["annotations"][names.DELETION_POLICY] == "Delete"
 
     await world.kube.delete("DatabaseCluster", world.namespace, "orders")  # recreated before any clean-up

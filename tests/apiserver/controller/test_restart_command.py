@@ -27,7 +27,7 @@ async def test_restart_sets_the_annotation_and_rejects_an_unknown_cluster(world:
     await world.cluster()
     code, output = await _restart(world, api_server, "orders")
     assert code == 0, output
-    orders = await world.look("DatabaseCluster", "orders")
+    orders = await world.reconcile("DatabaseCluster", "orders")
     assert orders["metadata"]["annotations"][RESTART]
     code, output = await _restart(world, api_server, "order")
     assert code != 0

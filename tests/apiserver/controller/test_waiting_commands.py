@@ -40,7 +40,7 @@ async def test_the_wait_ends_at_the_timeout(
     began = time.monotonic()
     matriarch(*command, "--timeout", "2", *options, expect=Exit.UNREACHABLE)
     assert 2 < time.monotonic() - began < 30  # the shortest default
-    assert SWITCHOVER not in (await world.look("DatabaseCluster", "orders"))["metadata"].get("annotations", {})
+    assert SWITCHOVER not in (await world.reconcile("DatabaseCluster", "orders"))["metadata"].get("annotations", {})
 
 
 @pytest.mark.parametrize(
@@ -55,7 +55,7 @@ async def test_a_request_for_the_writers_is_withdrawn_at_the_timeout(
     began = time.monotonic()
     matriarch("writers", *command, "orders", "--timeout", "2", *options, expect=Exit.UNREACHABLE)
     assert 2 < time.monotonic() - began < 60
-    assert annotation not in (await world.look("DatabaseCluster", "orders"))["metadata"].get("annotations", {})
+    assert annotation not in (await world.reconcile("DatabaseCluster", "orders"))["metadata"].get("annotations", {})
 
 
 def test_restart_prints_the_changed_cluster(options: tuple[object, ...]) -> None:

@@ -156,7 +156,7 @@ async def test_customized_pods_pass_a_quota_and_the_restricted_policy(
 
 
 async def ready_reason(world: World, kind: str, name: str) -> tuple[str, str]:
-    found = await world.look(kind, name)
+    found = await world.reconcile(kind, name)
     ready = next(c for c in found["status"]["conditions"] if c["type"] == "Ready")
     return ready["reason"], ready["message"]
 
@@ -277,18 +277,18 @@ async def test_schedules_pause_during_hibernation(world: World) -> None:
     await world.credentials()
     await world.make("BackupSchedule", "hourly", {"cluster": "orders", "cron": "0 * * * *", "immediate": False})
     world.env.ahead[0] = 3 * 86400
-    assert (await world.look("BackupSchedule", "hourly"))["status"]["phase"] == "Suspended"
+    assert (await world.reconcile("BackupSchedule", "hourly"))["status"]["phase"] == "Suspended"
     await world.reconcile_backups("orders")
     gauges = METRICS.clusters[world.namespace, "orders"]
     assert not gauges.get("matriarch_backup_unhealthy")
     assert not gauges.get("matriarch_objectives_missed")
 
     await world.kube.patch("DatabaseCluster", world.namespace, "orders", {"spec": {"hibernate": False}})
-    assert (await world.look("BackupSchedule", "hourly"))["status"]["phase"] == "Active"
+    assert (await world.reconcile("BackupSchedule", "hourly"))["status"]["phase"] == "Active"
     assert await world.kube.list("Backup", world.namespace) == []  # no run counts as missed
     world.env.ahead[0] += 3600
     await world.kube.patch("BackupSchedule", world.namespace, "hourly", {"spec": {"startingDeadlineSeconds": 3600}})
-    await world.look("BackupSchedule", "hourly")
+    await world.reconcile("BackupSchedule", "hourly")
     assert len(await world.kube.list("Backup", world.namespace)) == 1
 
 
@@ -298,11 +298,11 @@ async def test_a_physical_restore_stays_on_the_architecture_of_its_source(world:
     await world.kube.patch("DatabaseCluster", world.namespace, "orders", status, subresource="status")
     await recovery_world.physical(world, "good", 2)
     restore = await world.make("Restore", "back", recovery_world.restore_of({"backup": {"name": "good"}}))
-    await world.look("Restore", "back")
+    await world.reconcile("Restore", "back")
     await world.finish((await world.jobs("verify"))[0], recovery_world.checked(recovery_world.file_of(2)))
-    await world.look("Restore", "back")
+    await world.reconcile("Restore", "back")
     await recovery_world.hold(world, "again", restore["metadata"]["uid"])
-    await world.look("Restore", "back")
+    await world.reconcile("Restore", "back")
     (job,) = await world.jobs("restore")
     assert job["spec"]["template"]["spec"]["nodeSelector"] == {"kubernetes.io/arch": "arm64"}
     assert not (await sqlite_world.get(world, "DatabaseCluster", "again"))["spec"].keys() & {"hibernate", "services"}
@@ -312,18 +312,18 @@ async def test_restored_instances_start_on_the_architecture_that_recovered_the_d
     await recovery_world.source(world)
     await recovery_world.physical(world, "good", 2)
     await world.make("Restore", "back", recovery_world.restore_of({"backup": {"name": "good"}}))
-    await world.look("Restore", "back")
+    await world.reconcile("Restore", "back")
     await world.finish((await world.jobs("verify"))[0], recovery_world.checked(recovery_world.file_of(2)))
-    await world.look("Restore", "back")
+    await world.reconcile("Restore", "back")
     await sqlite_world.reconcile(world, "again")
-    await world.look("Restore", "back")
+    await world.reconcile("Restore", "back")
     result = recovery_world.recovered(recovery_world.file_of(2))
     (job,) = await world.jobs("restore")
     await world.finish(job, replace(result, recover=replace(result.recover, architecture="arm64")))
     for pod in await world.kube.list("Pod", world.namespace, {"batch.kubernetes.io/job-name": job["metadata"]["name"]}):
         labels = {"metadata": {"labels": job["spec"]["template"]["metadata"]["labels"]}}  # as the Job controller does
         await world.kube.patch("Pod", world.namespace, pod["metadata"]["name"], labels)
-    await world.look("Restore", "back")
+    await world.reconcile("Restore", "back")
     await sqlite_world.reconcile(world, "again")
     pod = await sqlite_world.get(world, "Pod", "again-2")
     assert pod["spec"]["nodeSelector"] == {"kubernetes.io/arch": "arm64"}

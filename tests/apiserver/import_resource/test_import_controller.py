@@ -132,7 +132,7 @@ async def test_no_restore_or_upgrade_replaces_a_side(imports, world):
     await imports.create()
     spec = {"source": {"backup": {"name": "good"}}, "target": {"cluster": "orders"}, "inPlace": {"confirm": "orders"}}
     await world.make("Restore", "back", spec)
-    assert condition(await world.look("Restore", "back"), "Stalled") == ("True", "ImportInProgress")
+    assert condition(await world.reconcile("Restore", "back"), "Stalled") == ("True", "ImportInProgress")
     blueprint = SimpleNamespace(name="orders", namespace=world.namespace, defaults=SimpleNamespace(version="17"))
     view = SimpleNamespace(blueprint=blueprint)
     assert [bool(await _awaited_import(view, version, None, world.env)) for version in ("17", "18")] == [False, True]

@@ -17,21 +17,21 @@ async def source(world: World) -> None:
     await world.cluster(bootstrap={"database": "shop", "owner": "keeper"}, primary="orders-1")
     await world.serve_authority("orders")
     await world.make("Backup", "good", {"cluster": "orders"})
-    backup = await world.look("Backup", "good")
+    backup = await world.reconcile("Backup", "good")
     (job,) = await world.jobs("backup")
     await world.finish(job, backup_result(backup["status"]["backupName"]))
-    assert (await world.look("Backup", "good"))["status"]["phase"] == "Complete"
+    assert (await world.reconcile("Backup", "good"))["status"]["phase"] == "Complete"
 
 
 async def verified(world: World, name: str) -> Object:
     """Complete the Restore's verification Job, and return the reconciled Restore."""
-    await world.look("Restore", name)
+    await world.reconcile("Restore", name)
     (job,) = await world.jobs("verify")
     task = task_of(job).verify
     assert task is not None
     checked = backup_result(FILE if task.backup == "latest" else task.backup, task="verify")
     await world.finish(job, checked)
-    return await world.look("Restore", name)
+    return await world.reconcile("Restore", name)
 
 
 def restored(name: str) -> Result:

@@ -16,10 +16,10 @@ from tests.apiserver.backup_world import World, backup_result, condition
 async def hourly(world: World, **spec: object) -> Object:
     """Create an hourly schedule, and advance the clock to its first run."""
     await world.make("BackupSchedule", "hourly", {"cluster": "orders", "cron": "0 * * * *", "immediate": False, **spec})
-    schedule = await world.look("BackupSchedule", "hourly")
+    schedule = await world.reconcile("BackupSchedule", "hourly")
     assert await world.kube.list("Backup", world.namespace) == [], "a backup was created before it was due"
     await advance_clock_to(world, schedule["status"]["nextRun"])
-    return await world.look("BackupSchedule", "hourly")
+    return await world.reconcile("BackupSchedule", "hourly")
 
 
 async def advance_clock_to(world: World, time: str) -> None:
@@ -30,10 +30,10 @@ async def advance_clock_to(world: World, time: str) -> None:
 
 
 async def complete(world: World, name: str) -> Object:
-    backup = await world.look("Backup", name)
+    backup = await world.reconcile("Backup", name)
     job = next(j for j in await world.jobs("backup") if j["metadata"]["ownerReferences"][0]["name"] == name)
     await world.finish(job, backup_result(backup["status"]["backupName"]))
-    return await world.look("Backup", name)
+    return await world.reconcile("Backup", name)
 
 
 DRILL: Object = {
@@ -77,6 +77,6 @@ async def start_drill(world: World, **spec: Any) -> tuple[Object, Object, Object
     backup = await complete(world, created["metadata"]["name"])
     assert condition(schedule, "Restorable") == ("Unknown", "NotDrilled")
     await advance_clock_to(world, schedule["status"]["drill"]["nextRun"])
-    schedule = await world.look("BackupSchedule", "hourly")
+    schedule = await world.reconcile("BackupSchedule", "hourly")
     (job,) = await world.jobs("drill")
     return schedule, backup, job

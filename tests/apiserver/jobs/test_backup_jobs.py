@@ -39,7 +39,7 @@ async def test_manual_backup_runs_a_job_and_completes(world: World) -> None:
     assert (status["job"], status["attempt"]) == (job["metadata"]["name"], 1)
     assert condition(backup, "Reconciling") == ("True", "Running")
     await world.finish(job, backup_result(status["backupName"]))
-    done = await world.look("Backup", "by-hand")
+    done = await world.reconcile("Backup", "by-hand")
     assert done["status"]["phase"] == "Complete"
     assert done["status"]["observedGeneration"] == 1
     assert condition(done, "Ready") == condition(done, "Complete") == ("True", "Complete")
@@ -160,7 +160,7 @@ async def test_missing_prerequisite_is_reported_before_a_job_is_created(
         await world.serve("orders", ready=0)
     spec = {"cluster": "orders", **({"store": "nowhere"} if missing == "store" else {})}
     await world.make("Backup", "by-hand", spec)
-    backup = await world.look("Backup", "by-hand")
+    backup = await world.reconcile("Backup", "by-hand")
     ready = next(c for c in backup["status"]["conditions"] if c["type"] == "Ready")
     assert (ready["status"], ready["reason"]) == ("False", reason)
     assert message in ready["message"]
@@ -171,9 +171,9 @@ async def test_missing_prerequisite_is_reported_before_a_job_is_created(
 async def test_backup_starts_when_missing_secret_is_created(world: World) -> None:
     await world.cluster()
     await world.make("Backup", "by-hand", {"cluster": "orders"})
-    assert condition(await world.look("Backup", "by-hand"), "Ready") == ("False", "MissingSecret")
+    assert condition(await world.reconcile("Backup", "by-hand"), "Ready") == ("False", "MissingSecret")
     await world.credentials()
-    backup = await world.look("Backup", "by-hand")
+    backup = await world.reconcile("Backup", "by-hand")
     assert backup["status"]["phase"] == "Running"
     assert len(await world.jobs()) == 1
 
@@ -183,7 +183,7 @@ async def test_job_error_is_reported_in_backup_status(world: World) -> None:
     await world.cluster()
     _, job = await start_backup(world)
     await world.refuse(job, failure("backup", Reason.BUCKET_MISSING, "Bucket backups does not exist: create it."))
-    backup = await world.look("Backup", "by-hand")
+    backup = await world.reconcile("Backup", "by-hand")
     assert backup["status"]["phase"] == "Failed"
     assert backup["status"]["error"] == {
         "reason": "BucketMissing",
@@ -201,7 +201,7 @@ async def test_backups_of_a_cluster_run_one_at_a_time_in_creation_order(world: W
     await world.cluster()
     for name in ("c-first", "b-second", "a-third"):
         await world.make("Backup", name, {"cluster": "orders"})
-    first = await world.look("Backup", "a-third")
+    first = await world.reconcile("Backup", "a-third")
     assert condition(first, "Ready") in [("False", "Queued"), ("False", "Running")]
     order = []
     for _ in range(3):
@@ -211,7 +211,7 @@ async def test_backups_of_a_cluster_run_one_at_a_time_in_creation_order(world: W
         owner = await world.kube.get("Backup", world.namespace, order[-1])
         assert owner is not None
         await world.finish(open_jobs[0], backup_result(owner["status"]["backupName"]))
-        await world.look("Backup", order[-1])
+        await world.reconcile("Backup", order[-1])
     assert sorted(order) == ["a-third", "b-second", "c-first"]
     created = [
         (await world.kube.get("Backup", world.namespace, n) or {})["metadata"]["creationTimestamp"] for n in order
@@ -244,7 +244,7 @@ async def test_deleted_job_is_recreated_with_the_same_backup_name(world: World) 
     await world.cluster()
     backup, job = await start_backup(world)
     await world.kube.delete("Job", world.namespace, job["metadata"]["name"])
-    again = await world.look("Backup", "by-hand")
+    again = await world.reconcile("Backup", "by-hand")
     assert again["status"]["attempt"] == 2
     assert again["status"]["backupName"] == backup["status"]["backupName"]
     recreated = (await world.jobs("backup"))[0]
@@ -264,7 +264,7 @@ async def test_out_of_memory_error_names_the_job_memory_field(world: World) -> N
     _, job = await start_backup(world)
     await world.pod_ends(job, None, code=137, reason="OOMKilled")
     await world.job_ends(job, failed="BackoffLimitExceeded")
-    failed = await world.look("Backup", "by-hand")
+    failed = await world.reconcile("Backup", "by-hand")
     assert condition(failed, "Failed") == ("True", "OutOfMemory")
     assert "Set a larger spec.backup.jobMemory" in next(
         c["message"] for c in failed["status"]["conditions"] if c["type"] == "Failed"
@@ -285,7 +285,7 @@ async def test_controller_crash_before_any_write_yields_one_backup(world: World,
     names = set()
     for _ in range(4):
         with suppress(ControllerCrash):
-            await world.look("Backup", "by-hand")
+            await world.reconcile("Backup", "by-hand")
         for job in await world.jobs("backup"):
             task = task_of(job).backup
             assert task is not None
@@ -299,7 +299,7 @@ async def test_controller_crash_before_any_write_yields_one_backup(world: World,
     assert backup is not None
     assert names == {backup["status"]["backupName"]}
     await world.finish(jobs[0], backup_result(backup["status"]["backupName"]))
-    assert (await world.look("Backup", "by-hand"))["status"]["phase"] == "Complete"
+    assert (await world.reconcile("Backup", "by-hand"))["status"]["phase"] == "Complete"
     assert len(await world.jobs("backup")) == 1
 
 
@@ -311,10 +311,10 @@ async def test_pod_on_a_lost_node_does_not_block_the_job(world: World) -> None:
     labels = {"batch.kubernetes.io/job-name": job["metadata"]["name"]}
     await world.make("Pod", "lost", spec, metadata={"labels": labels})
     await world.kube.delete("Pod", world.namespace, "lost", grace=60)  # as the eviction from a lost node does
-    await world.look("Backup", "by-hand")
+    await world.reconcile("Backup", "by-hand")
     assert await world.kube.get("Pod", world.namespace, "lost") is not None, "its node may still terminate it"
     world.env.ahead[0] += 180
-    backup = await world.look("Backup", "by-hand")
+    backup = await world.reconcile("Backup", "by-hand")
     assert await world.kube.get("Pod", world.namespace, "lost") is None
     assert backup["status"]["phase"] == "Running"
 
@@ -330,12 +330,12 @@ async def test_job_rejected_by_quota_is_reported_and_retried(world: World) -> No
         *("-p", '{"status":{"hard":{"count/jobs.batch":"0"},"used":{"count/jobs.batch":"0"}}}'),
     )
     await world.make("Backup", "by-hand", {"cluster": "orders"})
-    backup = await world.look("Backup", "by-hand")
+    backup = await world.reconcile("Backup", "by-hand")
     ready = next(c for c in backup["status"]["conditions"] if c["type"] == "Ready")
     assert ready["reason"] == "JobRefused"
     assert "exceeded quota: none" in ready["message"]
     world.kubectl.run("delete", "resourcequota", "none", "-n", world.namespace)
-    again = await world.look("Backup", "by-hand")
+    again = await world.reconcile("Backup", "by-hand")
     assert again["status"]["backupName"] == backup["status"]["backupName"]
     assert len(await world.jobs("backup")) == 1
 
@@ -356,7 +356,7 @@ async def test_job_rejected_by_webhook_is_reported_and_eventually_fails(
     monkeypatch.setattr(world.kube, "create", refuse)
     await world.make("Backup", "by-hand", {"cluster": "orders"})
     for _ in range(2):
-        backup = await world.look("Backup", "by-hand")
+        backup = await world.reconcile("Backup", "by-hand")
         assert condition(backup, "Ready") == ("False", "JobRefused")
     world.env.ahead[0] += 2 * 3600
-    assert (await world.look("Backup", "by-hand"))["status"]["phase"] == "Failed"
+    assert (await world.reconcile("Backup", "by-hand"))["status"]["phase"] == "Failed"

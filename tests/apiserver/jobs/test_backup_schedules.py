@@ -28,7 +28,7 @@ async def test_due_backup_is_created_and_named_after_its_scheduled_time(world: W
     assert not backup["metadata"].get("ownerReferences"), "the Backup would be deleted with the schedule"
     assert schedule["status"]["active"] == [backup["metadata"]["name"]]
     assert condition(schedule, "Ready") == ("True", "Scheduled")
-    await world.look("BackupSchedule", "hourly")
+    await world.reconcile("BackupSchedule", "hourly")
     assert len(await world.kube.list("Backup", world.namespace)) == 1
     (job,) = await world.jobs("backup")
     task = task_of(job).backup
@@ -44,7 +44,7 @@ async def test_controller_catches_up_one_run_after_downtime(world: World) -> Non
     (first,) = await world.kube.list("Backup", world.namespace)
     await complete(world, first["metadata"]["name"])
     world.env.ahead[0] += 9.25 * HOUR
-    await world.look("BackupSchedule", "hourly")
+    await world.reconcile("BackupSchedule", "hourly")
     assert len(await world.kube.list("Backup", world.namespace)) == 2
 
 
@@ -54,21 +54,21 @@ async def test_no_backup_starts_while_one_is_running_or_the_schedule_is_suspende
     schedule = await hourly(world)
     (first,) = await world.kube.list("Backup", world.namespace)
     await advance_clock_to(world, schedule["status"]["nextRun"])
-    await world.look("BackupSchedule", "hourly")
+    await world.reconcile("BackupSchedule", "hourly")
     assert len(await world.kube.list("Backup", world.namespace)) == 1
     suspend = {"spec": {"suspend": True}}
     await world.kube.patch("BackupSchedule", world.namespace, "hourly", suspend)
     await complete(world, first["metadata"]["name"])
-    schedule = await world.look("BackupSchedule", "hourly")
+    schedule = await world.reconcile("BackupSchedule", "hourly")
     assert len(await world.kube.list("Backup", world.namespace)) == 1
     assert condition(schedule, "Suspended") == ("True", "BySpec")
     assert "nextRun" not in schedule["status"]
     world.env.ahead[0] += 20 * HOUR
     await world.kube.patch("BackupSchedule", world.namespace, "hourly", {"spec": {"suspend": False}})
-    schedule = await world.look("BackupSchedule", "hourly")
+    schedule = await world.reconcile("BackupSchedule", "hourly")
     assert len(await world.kube.list("Backup", world.namespace)) == 1, "a run missed during suspension was started"
     await advance_clock_to(world, schedule["status"]["nextRun"])
-    await world.look("BackupSchedule", "hourly")
+    await world.reconcile("BackupSchedule", "hourly")
     assert len(await world.kube.list("Backup", world.namespace)) == 2
 
 
@@ -79,7 +79,7 @@ async def test_retention_runs_after_a_successful_backup_and_deletes_expired_back
     schedule = await hourly(world, retention={"count": 1})
     (first,) = await world.kube.list("Backup", world.namespace)
     old = await complete(world, first["metadata"]["name"])
-    schedule = await world.look("BackupSchedule", "hourly")
+    schedule = await world.reconcile("BackupSchedule", "hourly")
     (job,) = await world.jobs("retain")
     task = task_of(job)
     assert task.retain is not None
@@ -88,21 +88,21 @@ async def test_retention_runs_after_a_successful_backup_and_deletes_expired_back
     assert task.store.s3.prefix == f"here/{world.namespace}/orders-{SYSTEM}"
     assert schedule["status"]["retention"]["after"] == first["metadata"]["uid"]
     await world.finish(job, Result(ok=True, task="retain", reason=Reason.COMPLETED, message="Kept 1.", backups=1))
-    schedule = await world.look("BackupSchedule", "hourly")
+    schedule = await world.reconcile("BackupSchedule", "hourly")
     assert schedule["status"]["retention"]["kept"] == 1
     assert len(await world.jobs("retain")) == 1, "retention ran twice for one backup"
     await advance_clock_to(world, schedule["status"]["nextRun"])
-    await world.look("BackupSchedule", "hourly")
+    await world.reconcile("BackupSchedule", "hourly")
     second = next(
         b for b in await world.kube.list("Backup", world.namespace) if b["metadata"]["uid"] != first["metadata"]["uid"]
     )
     await complete(world, second["metadata"]["name"])
-    await world.look("BackupSchedule", "hourly")
+    await world.reconcile("BackupSchedule", "hourly")
     (again,) = [j for j in await world.jobs("retain") if j["metadata"]["uid"] != job["metadata"]["uid"]]
     deleted = (old["status"]["id"],)
     result = Result(ok=True, task="retain", reason=Reason.COMPLETED, message="ok", deleted=deleted, backups=1)
     await world.finish(again, result)
-    schedule = await world.look("BackupSchedule", "hourly")
+    schedule = await world.reconcile("BackupSchedule", "hourly")
     assert schedule["status"]["retention"]["deleted"] == 1
     left = [b["metadata"]["name"] for b in await world.kube.list("Backup", world.namespace)]
     assert left == [second["metadata"]["name"]]
@@ -117,7 +117,7 @@ async def test_retention_receives_all_rules_and_pins_and_reports_expiring_backup
     pinned = {"metadata": {"labels": {"matriarch.dev/pinned": "true"}}}
     await world.kube.patch("Backup", world.namespace, first["metadata"]["name"], pinned)
     backup = await complete(world, first["metadata"]["name"])
-    await world.look("BackupSchedule", "hourly")
+    await world.reconcile("BackupSchedule", "hourly")
     (job,) = await world.jobs("retain")
     task = task_of(job).retain
     assert task is not None
@@ -130,7 +130,7 @@ async def test_retention_receives_all_rules_and_pins_and_reports_expiring_backup
     )
     await world.finish(job, result)
     for _ in range(2):  # the second reconcile must preserve the status
-        seen = (await world.look("BackupSchedule", "hourly"))["status"]["retention"]
+        seen = (await world.reconcile("BackupSchedule", "hourly"))["status"]["retention"]
         assert seen["expiring"] == [{"backup": "backup-1", "after": "2026-01-15T02:00:00Z"}]
         assert seen["expiringTotal"] == 3
 
@@ -141,11 +141,11 @@ async def test_denied_deletion_is_reported_and_fails_no_backup(world: World) -> 
     await hourly(world)
     (first,) = await world.kube.list("Backup", world.namespace)
     await complete(world, first["metadata"]["name"])
-    await world.look("BackupSchedule", "hourly")
+    await world.reconcile("BackupSchedule", "hourly")
     (job,) = await world.jobs("retain")
     message = "The store refuses to delete: the access key may only write."
     await world.refuse(job, Result(ok=False, task="retain", reason=Reason.STORE_REFUSED, message=message))
-    schedule = await world.look("BackupSchedule", "hourly")
+    schedule = await world.reconcile("BackupSchedule", "hourly")
     assert schedule["status"]["retention"]["frozen"] == message
     assert condition(schedule, "Ready") == ("True", "Scheduled")
     assert len(await world.kube.list("Backup", world.namespace)) == 1
@@ -157,14 +157,14 @@ async def test_missing_delete_credentials_are_reported_until_fixed(world: World)
     await hourly(world)
     (first,) = await world.kube.list("Backup", world.namespace)
     assert (await complete(world, first["metadata"]["name"]))["status"]["phase"] == "Complete"
-    schedule = await world.look("BackupSchedule", "hourly")
+    schedule = await world.reconcile("BackupSchedule", "hourly")
     assert "Secret s3-delete does not exist" in schedule["status"]["retention"]["frozen"]
     await world.make("Secret", "s3-delete", stringData={"ACCESS_KEY_ID": "a"})
-    schedule = await world.look("BackupSchedule", "hourly")
+    schedule = await world.reconcile("BackupSchedule", "hourly")
     assert "has no SECRET_ACCESS_KEY" in schedule["status"]["retention"]["frozen"]
     missing_entry = {"stringData": {"SECRET_ACCESS_KEY": "b"}}
     await world.kube.patch("Secret", world.namespace, "s3-delete", missing_entry)
-    schedule = await world.look("BackupSchedule", "hourly")
+    schedule = await world.reconcile("BackupSchedule", "hourly")
     assert "frozen" not in schedule["status"]["retention"]
 
 
@@ -174,7 +174,7 @@ async def test_missing_delete_credentials_are_reported_until_fixed(world: World)
 )
 async def test_unusable_schedule_is_stalled_with_a_reason(world: World, spec: Object, reason: str) -> None:
     await world.make("BackupSchedule", "odd", {"cluster": "orders", **spec})
-    schedule = await world.look("BackupSchedule", "odd")
+    schedule = await world.reconcile("BackupSchedule", "odd")
     assert condition(schedule, "Stalled") == ("True", reason)
     assert condition(schedule, "Ready") == ("False", reason)
     assert schedule["status"]["observedGeneration"] == 1
@@ -182,19 +182,19 @@ async def test_unusable_schedule_is_stalled_with_a_reason(world: World, spec: Ob
 
 async def test_schedule_reports_a_missing_cluster(world: World) -> None:
     await world.make("BackupSchedule", "hourly", {"cluster": "orders", "cron": "0 * * * *"})
-    schedule = await world.look("BackupSchedule", "hourly")
+    schedule = await world.reconcile("BackupSchedule", "hourly")
     assert condition(schedule, "Ready") == ("False", "MissingCluster")
     assert condition(schedule, "Reconciling") == ("True", "MissingCluster"), "GitOps may apply the cluster later"
     await advance_clock_to(world, schedule["status"]["nextRun"])
     world.env.ahead[0] += 300
-    schedule = await world.look("BackupSchedule", "hourly")
+    schedule = await world.reconcile("BackupSchedule", "hourly")
     assert condition(schedule, "Stalled") == ("True", "MissingCluster")
     assert await world.kube.list("Backup", world.namespace) == []
     metric_labels = (world.namespace, "orders", "hourly")
     assert METRICS.schedules[metric_labels]["matriarch_backup_schedule_stalled"] == 1
     await world.credentials()
     await world.cluster()
-    schedule = await world.look("BackupSchedule", "hourly")
+    schedule = await world.reconcile("BackupSchedule", "hourly")
     assert condition(schedule, "Ready") == ("True", "Scheduled")
     assert METRICS.schedules[metric_labels]["matriarch_backup_schedule_stalled"] == 0
     assert len(await world.kube.list("Backup", world.namespace)) == 1
@@ -206,9 +206,9 @@ async def test_only_the_first_active_schedule_backs_up_at_once(world: World) -> 
     await world.cluster()
     for name, suspend in (("suspended", True), ("first", False), ("second", False)):
         await world.make("BackupSchedule", name, {"cluster": "orders", "cron": "7 3 1 7 *", "suspend": suspend})
-        await world.look("BackupSchedule", name)
+        await world.reconcile("BackupSchedule", name)
     (backup,) = await world.kube.list("Backup", world.namespace)
     assert backup["metadata"]["labels"]["matriarch.dev/schedule"] == "first"
     await world.kube.delete("Backup", world.namespace, backup["metadata"]["name"])
-    await world.look("BackupSchedule", "first")
+    await world.reconcile("BackupSchedule", "first")
     assert await world.kube.list("Backup", world.namespace) == []

@@ -20,7 +20,7 @@ HOUR = 3600.0
 @pytest.mark.core
 async def test_newest_backup_is_drilled_by_a_read_only_job(world: World) -> None:
     _, backup, job = await start_drill(world)
-    schedule = await world.look("BackupSchedule", "hourly")
+    schedule = await world.reconcile("BackupSchedule", "hourly")
     active = schedule["status"]["drill"]["active"]
     assert (active["backup"], active["job"]) == (backup["metadata"]["name"], job["metadata"]["name"])
     assert active["jobSeen"] is True
@@ -37,7 +37,7 @@ async def test_newest_backup_is_drilled_by_a_read_only_job(world: World) -> None
     assert pod["containers"][0]["command"][-1] == "matriarch.drill.job"
     assert pod["automountServiceAccountToken"] is False
     await world.finish(job, passed(backup))  # the pod is admitted under the restricted standard
-    schedule = await world.look("BackupSchedule", "hourly")
+    schedule = await world.reconcile("BackupSchedule", "hourly")
     last = schedule["status"]["lastDrill"]
     assert (last["result"], last["backup"], last["rtoSeconds"], last["rpoSeconds"]) == (
         "Passed", backup["metadata"]["name"], 12.5, 41.0,
@@ -55,18 +55,18 @@ async def test_newest_backup_is_drilled_by_a_read_only_job(world: World) -> None
 async def test_failed_drill_sets_restorable_to_false_until_a_drill_passes(world: World) -> None:
     schedule, backup, job = await start_drill(world)
     await world.refuse(job, failure("drill", Reason.OBJECT_CORRUPT, "The object x is damaged."))
-    schedule = await world.look("BackupSchedule", "hourly")
+    schedule = await world.reconcile("BackupSchedule", "hourly")
     assert condition(schedule, "Restorable") == ("False", "ObjectCorrupt")
     assert "The object x is damaged." in schedule["status"]["lastDrill"]["message"]
     assert METRICS.schedules[world.namespace, "orders", "hourly"]["matriarch_drill_failed"] == 1
     annotation = {"metadata": {"annotations": {"matriarch.dev/drill": "again"}}}
     await world.kube.patch("BackupSchedule", world.namespace, "hourly", annotation)
-    schedule = await world.look("BackupSchedule", "hourly")
+    schedule = await world.reconcile("BackupSchedule", "hourly")
     (again,) = [j for j in await world.jobs("drill") if j["metadata"]["uid"] != job["metadata"]["uid"]]
     assert schedule["status"]["drill"]["handled"] == "again"
     assert condition(schedule, "Restorable") == ("False", "ObjectCorrupt"), "the new drill has no result yet"
     await world.finish(again, passed(backup))
-    schedule = await world.look("BackupSchedule", "hourly")
+    schedule = await world.reconcile("BackupSchedule", "hourly")
     assert condition(schedule, "Restorable") == ("True", "DrillPassed")
     assert [d["result"] for d in schedule["status"]["drills"]] == ["Passed", "Failed"]
     assert len(await world.jobs("drill")) == 2, "a request was carried out twice"
@@ -79,26 +79,26 @@ async def test_controller_crash_before_any_write_yields_one_job_and_one_result(w
     schedule = await hourly(world, drill=DRILL)
     (created,) = await world.kube.list("Backup", world.namespace)
     backup = await complete(world, created["metadata"]["name"])
-    await world.look("BackupSchedule", "hourly")
+    await world.reconcile("BackupSchedule", "hourly")
     await advance_clock_to(world, schedule["status"]["drill"]["nextRun"])
     ahead = world.env.ahead[0]
     world.kube.crash_before = crash_before
     world.kube.changes = 0
     try:
-        await world.look("BackupSchedule", "hourly")
+        await world.reconcile("BackupSchedule", "hourly")
         (job,) = await world.jobs("drill")
         await world.finish(job, passed(backup))
-        await world.look("BackupSchedule", "hourly")
+        await world.reconcile("BackupSchedule", "hourly")
     except ControllerCrash:
         pass
     world.kube.crash_before = None
     world.forget()
     world.env.ahead[0] = ahead
-    schedule = await world.look("BackupSchedule", "hourly")
+    schedule = await world.reconcile("BackupSchedule", "hourly")
     (job,) = await world.jobs("drill")
     if not job["status"].get("succeeded"):
         await world.finish(job, passed(backup))
-    schedule = await world.look("BackupSchedule", "hourly")
+    schedule = await world.reconcile("BackupSchedule", "hourly")
     assert len(await world.jobs("drill")) == 1
     assert [d["result"] for d in schedule["status"]["drills"]] == ["Passed"]
 
@@ -108,13 +108,13 @@ async def test_drill_fails_without_a_job_if_backup_or_secret_is_missing(world: W
     await world.cluster()
     schedule = await hourly(world, drill=DRILL)
     await advance_clock_to(world, schedule["status"]["drill"]["nextRun"])
-    schedule = await world.look("BackupSchedule", "hourly")
+    schedule = await world.reconcile("BackupSchedule", "hourly")
     assert condition(schedule, "Restorable") == ("False", "NoBackup")
     (created,) = await world.kube.list("Backup", world.namespace)
     await complete(world, created["metadata"]["name"])
     await world.kube.delete("Secret", world.namespace, "s3")
     await advance_clock_to(world, schedule["status"]["drill"]["nextRun"])
-    schedule = await world.look("BackupSchedule", "hourly")
+    schedule = await world.reconcile("BackupSchedule", "hourly")
     assert condition(schedule, "Restorable") == ("False", "MissingSecret")
     assert "s3" in schedule["status"]["lastDrill"]["message"]
     assert await world.jobs("drill") == []
@@ -123,16 +123,16 @@ async def test_drill_fails_without_a_job_if_backup_or_secret_is_missing(world: W
 async def test_controller_catches_up_one_drill_after_downtime_or_reports_it_overdue(world: World) -> None:
     schedule, backup, job = await start_drill(world)
     await world.finish(job, passed(backup))
-    await world.look("BackupSchedule", "hourly")
+    await world.reconcile("BackupSchedule", "hourly")
     world.env.ahead[0] += 9 * HOUR + 600
-    schedule = await world.look("BackupSchedule", "hourly")
+    schedule = await world.reconcile("BackupSchedule", "hourly")
     assert len(await world.jobs("drill")) == 2, "only one of the nine missed drills should run"
     (again,) = [j for j in await world.jobs("drill") if j["metadata"]["uid"] != job["metadata"]["uid"]]
     await world.finish(again, passed(backup))
-    schedule = await world.look("BackupSchedule", "hourly")
+    schedule = await world.reconcile("BackupSchedule", "hourly")
     await advance_clock_to(world, schedule["status"]["drill"]["nextRun"])
     world.env.ahead[0] += 2400
-    schedule = await world.look("BackupSchedule", "hourly")
+    schedule = await world.reconcile("BackupSchedule", "hourly")
     assert len(await world.jobs("drill")) == 2, "the next drill is closer than the missed one"
     assert condition(schedule, "Restorable") == ("Unknown", "DrillOverdue")
     assert METRICS.schedules[world.namespace, "orders", "hourly"]["matriarch_drill_overdue"] == 1
@@ -176,7 +176,7 @@ async def test_physical_backup_is_drilled_with_the_wal_archive_in_its_store(worl
     assert condition(cluster, "ObjectivesMet") == ("Unknown", "NotDrilled")
     annotation = {"metadata": {"annotations": {"matriarch.dev/drill": "1"}}}
     await world.kube.patch("BackupSchedule", world.namespace, "files", annotation)
-    schedule = await world.look("BackupSchedule", "files")
+    schedule = await world.reconcile("BackupSchedule", "files")
     (job,) = await world.jobs("drill")
     task = task_of(job).drill
     assert task is not None
@@ -184,7 +184,7 @@ async def test_physical_backup_is_drilled_with_the_wal_archive_in_its_store(worl
     (volume,) = [v for v in job["spec"]["template"]["spec"]["volumes"] if v["name"] == "drill"]
     assert int(volume["emptyDir"]["sizeLimit"]) == 4 << 30
     await world.finish(job, passed({"status": backup_status}, age=9000.0))  # long idle, with no WAL pending
-    schedule = await world.look("BackupSchedule", "files")
+    schedule = await world.reconcile("BackupSchedule", "files")
     assert schedule["status"]["lastDrill"]["rpoSeconds"] == 60.0
     assert "nextRun" not in schedule["status"]["drill"]
     await world.reconcile_backups("orders")

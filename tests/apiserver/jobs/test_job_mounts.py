@@ -22,12 +22,12 @@ async def test_key_is_generated_once_and_not_replaced_when_lost(world: World) ->
     backup = await world.kube.get("Backup", world.namespace, "by-hand")
     assert backup is not None
     await world.finish(job, backup_result(backup["status"]["backupName"]))
-    await world.look("Backup", "by-hand")
+    await world.reconcile("Backup", "by-hand")
     saved = {"metadata": {"annotations": {"matriarch.dev/saved": "true"}}}
     await world.kube.patch("Secret", world.namespace, "orders-backup-key", saved)
     await world.kube.delete("Secret", world.namespace, "orders-backup-key")
     await world.make("Backup", "second", {"cluster": "orders"})
-    second = await world.look("Backup", "second")
+    second = await world.reconcile("Backup", "second")
     assert condition(second, "Ready") == ("False", "KeyLost")
     assert await world.kube.get("Secret", world.namespace, "orders-backup-key") is None
     await world.kube.create({
@@ -35,7 +35,7 @@ async def test_key_is_generated_once_and_not_replaced_when_lost(world: World) ->
         "metadata": {"name": "orders-backup-key", "namespace": world.namespace,
                      "annotations": {"matriarch.dev/saved": "true"}},
     })  # fmt: skip
-    assert (await world.look("Backup", "second"))["status"]["phase"] == "Running"
+    assert (await world.reconcile("Backup", "second"))["status"]["phase"] == "Running"
     cluster = await world.kube.get("DatabaseCluster", world.namespace, "orders")
     assert cluster is not None
     assert condition(cluster, "BackupKeySaved") == ("True", "Saved")
@@ -80,7 +80,7 @@ async def test_the_volume_of_a_local_store_grows_with_the_spec(world: World, exp
     for size, expected in (("3Gi", "3Gi" if expandable else "1Gi"), ("2Gi", "3Gi" if expandable else "1Gi")):
         spec = {"backup": {"stores": stores(size)}}
         await world.kube.patch("DatabaseCluster", world.namespace, "orders", {"spec": spec})
-        await world.look("Backup", "by-hand")
+        await world.reconcile("Backup", "by-hand")
         assert await requested() == expected
     event_reasons = [e["reason"] for e in await world.kube.list("Event", world.namespace)]
     assert ("StoreNotGrown" in event_reasons) is not expandable
@@ -110,10 +110,10 @@ async def test_google_bucket_with_a_key_and_with_workload_identity(world: World)
     backup = {"stores": [keyed, {"name": "own", "gcs": bucket}], "encryption": {"keySecret": {"name": "mine"}}}
     await world.cluster(stores=[], backup={**backup, "walArchive": {"store": "own"}})
     await world.make("Backup", "first", {"cluster": "orders"})
-    waiting = await world.look("Backup", "first")
+    waiting = await world.reconcile("Backup", "first")
     assert condition(waiting, "Ready") == ("False", "MissingSecret")
     await world.make("Secret", "gcs", stringData={"account.json": "{}"})
-    await world.look("Backup", "first")
+    await world.reconcile("Backup", "first")
     (job,) = await world.jobs("backup")
     store = task_of(job).store.gcs
     assert store is not None
@@ -123,7 +123,7 @@ async def test_google_bucket_with_a_key_and_with_workload_identity(world: World)
     volumes = {v["name"]: v for v in job["spec"]["template"]["spec"]["volumes"]}
     (source,) = volumes["store"]["projected"]["sources"]
     assert source["secret"] == {"name": "gcs", "items": [{"key": "account.json", "path": "key.json"}]}
-    await world.finish(job, backup_result((await world.look("Backup", "first"))["status"]["backupName"]))
+    await world.finish(job, backup_result((await world.reconcile("Backup", "first"))["status"]["backupName"]))
 
     _, job = await start_backup(world, "second", store="own")
     pod = job["spec"]["template"]["spec"]

@@ -22,7 +22,7 @@ async def test_restore_into_a_new_cluster_step_by_step(world: World) -> None:
     overrides = {"instances": 1, "parameters": {"work_mem": "8MB"}}
     target = {"cluster": "again", "overrides": overrides, "postgresTablesInto": "reports"}
     await world.make("Restore", "back", {"source": {"backup": {"name": "good"}}, "target": target})
-    restore = await world.look("Restore", "back")
+    restore = await world.reconcile("Restore", "back")
     assert states(restore) == {
         "check": "done", "verify": "running", "create-cluster": "pending", "wait-ready": "pending", "restore": "pending"
     }  # fmt: skip
@@ -41,7 +41,7 @@ async def test_restore_into_a_new_cluster_step_by_step(world: World) -> None:
     assert await world.jobs("restore") == []
     await world.serve("again", ready=1)
     await world.serve_authority("again")
-    restore = await world.look("Restore", "back")
+    restore = await world.reconcile("Restore", "back")
     (job,) = await world.jobs("restore")
     assert job["spec"]["suspend"] is False
     assert "ttlSecondsAfterFinished" not in job["spec"]
@@ -59,7 +59,7 @@ async def test_restore_into_a_new_cluster_step_by_step(world: World) -> None:
     assert target is not None
     assert condition(target, "Restoring") == ("True", "RestoreInProgress")
     await world.finish(job, restored(restore["status"]["backupName"]))
-    done = await world.look("Restore", "back")
+    done = await world.reconcile("Restore", "back")
     assert condition(done, "Complete") == ("True", "Complete")
     assert done["status"]["verification"] == {"tables": 8, "rows": 214_000, "differing": [], "amcheck": "ok"}
     requested_at = datetime.fromisoformat(done["metadata"]["creationTimestamp"])
@@ -71,7 +71,7 @@ async def test_restore_into_a_new_cluster_step_by_step(world: World) -> None:
     target = await world.kube.get("DatabaseCluster", world.namespace, "again")
     assert target is not None
     assert condition(target, "Restoring") is None
-    await world.look("Restore", "back")
+    await world.reconcile("Restore", "back")
     assert len(await world.jobs("restore")) == 1
 
 
@@ -80,7 +80,7 @@ async def test_restore_from_a_store_without_the_source_cluster(world: World) -> 
     await world.make("Secret", "old-key", stringData={"key": KEY_TEXT})
     store = {"s3": S3["s3"], "cluster": f"prod/orders-{SYSTEM}", "keySecret": {"name": "old-key"}}
     await world.make("Restore", "back", {"source": {"store": store}, "target": {"cluster": "again"}})
-    restore = await world.look("Restore", "back")
+    restore = await world.reconcile("Restore", "back")
     (job,) = await world.jobs("verify")
     task = task_of(job)
     assert task.store.s3 is not None
@@ -111,12 +111,12 @@ async def test_verify_job_uses_the_image_and_memory_of_the_new_cluster(world: Wo
     await world.cluster(image="registry.here/postgres:17", imagePullSecrets=[{"name": "registry"}], backup=settings)
     await world.serve_authority("orders")
     await world.make("Backup", "good", {"cluster": "orders"})
-    backup = await world.look("Backup", "good")
+    backup = await world.reconcile("Backup", "good")
     (job,) = await world.jobs("backup")
     await world.finish(job, backup_result(backup["status"]["backupName"]))
-    await world.look("Backup", "good")
+    await world.reconcile("Backup", "good")
     await world.make("Restore", "back", {"source": {"backup": {"name": "good"}}, "target": {"cluster": "again"}})
-    await world.look("Restore", "back")
+    await world.reconcile("Restore", "back")
     (job,) = await world.jobs("verify")
     assert pod_settings(job) == ("registry.here/postgres:17", [{"name": "registry"}], "2Gi")
 
@@ -125,7 +125,7 @@ async def test_verify_job_uses_the_image_and_memory_of_the_new_cluster(world: Wo
     overrides = {"image": "there/postgres:17", "imagePullSecrets": [{"name": "new"}]}
     target = {"cluster": "other", "overrides": {**overrides, "backup": {"stores": [], "jobMemory": "3Gi"}}}
     await world.make("Restore", "lost", {"source": {"store": store}, "target": target})
-    await world.look("Restore", "lost")
+    await world.reconcile("Restore", "lost")
     jobs = [j for j in await world.jobs("verify") if j["metadata"]["name"] != job["metadata"]["name"]]
     assert [pod_settings(j) for j in jobs] == [("there/postgres:17", [{"name": "new"}], "3Gi")]
 
@@ -137,13 +137,13 @@ async def test_a_store_without_keys_needs_no_secret(world: World) -> None:
     await world.cluster(stores=[{"name": "offsite", "s3": bucket}], serviceAccountAnnotations=role)
     await world.serve_authority("orders")
     await world.make("Backup", "good", {"cluster": "orders"})
-    backup = await world.look("Backup", "good")
+    backup = await world.reconcile("Backup", "good")
     (job,) = await world.jobs("backup")
     pod = job["spec"]["template"]["spec"]
     assert "store" not in {volume["name"] for volume in pod["volumes"]}
     assert pod["serviceAccountName"] == "orders-backup"
     await world.finish(job, backup_result(backup["status"]["backupName"]))
-    await world.look("Backup", "good")
+    await world.reconcile("Backup", "good")
     await world.make("Restore", "back", {"source": {"backup": {"name": "good"}}, "target": {"cluster": "again"}})
     await verified(world, "back")
     created = await world.kube.get("DatabaseCluster", world.namespace, "again")
@@ -157,13 +157,13 @@ async def test_database_name_that_the_spec_forbids_is_omitted_and_reported(world
     store = {"s3": S3["s3"], "cluster": f"prod/orders-{SYSTEM}", "keySecret": {"name": "old-key"}}
     await world.make("Secret", "old-key", stringData={"key": KEY_TEXT})
     await world.make("Restore", "back", {"source": {"store": store}, "target": {"cluster": "again"}})
-    await world.look("Restore", "back")
+    await world.reconcile("Restore", "back")
     (job,) = await world.jobs("verify")
     checked = backup_result(FILE, task="verify")
     assert checked.backup is not None
     databases = (DatabaseResult(name="orders 2024", owner="keeper", size=300_000_000),)
     await world.finish(job, replace(checked, backup=replace(checked.backup, databases=databases)))
-    restore = await world.look("Restore", "back")
+    restore = await world.reconcile("Restore", "back")
     message = next(s["message"] for s in restore["status"]["steps"] if s["name"] == "verify")
     assert "does not allow the database 'orders 2024'" in message
     created = await world.kube.get("DatabaseCluster", world.namespace, "again")
@@ -196,7 +196,7 @@ async def test_rejected_restore_changes_nothing(world: World, case: str, reason:
         )
     elif case == "failed source":
         await world.make("Backup", "bad", {"cluster": "orders", "store": "nowhere"})
-        await world.look("Backup", "bad")
+        await world.reconcile("Backup", "bad")
         backup = "bad"
     elif case == "no store for safety":
         target = "plain"
@@ -205,7 +205,7 @@ async def test_rejected_restore_changes_nothing(world: World, case: str, reason:
     before = len(await world.jobs())
     spec = {"source": {"backup": {"name": backup}}, "target": {"cluster": target}, **in_place}
     await world.make("Restore", "back", spec)
-    restore = await world.look("Restore", "back")
+    restore = await world.reconcile("Restore", "back")
     assert restore["status"]["phase"] == "Failed"
     assert restore["status"]["error"]["reason"] == reason
     assert message in restore["status"]["error"]["message"]
@@ -217,10 +217,10 @@ async def test_rejected_restore_changes_nothing(world: World, case: str, reason:
 async def test_wrong_key_is_detected_before_the_cluster_is_created(world: World) -> None:
     await source(world)
     await world.make("Restore", "back", {"source": {"backup": {"name": "good"}}, "target": {"cluster": "again"}})
-    await world.look("Restore", "back")
+    await world.reconcile("Restore", "back")
     (job,) = await world.jobs("verify")
     await world.refuse(job, failure("verify", Reason.WRONG_KEY, "It is encrypted with key ab, key cd was given."))
-    restore = await world.look("Restore", "back")
+    restore = await world.reconcile("Restore", "back")
     assert condition(restore, "Failed") == ("True", "WrongKey")
     assert restore["status"]["error"]["message"].endswith("Nothing was changed.")
     assert await world.kube.get("DatabaseCluster", world.namespace, "again") is None
@@ -230,22 +230,22 @@ async def test_first_of_two_restores_into_the_same_cluster_wins(world: World) ->
     await source(world)
     spec = {"source": {"backup": {"name": "good"}}, "target": {"cluster": "again"}}
     await world.make("Restore", "a", spec)
-    await world.look("Restore", "a")
+    await world.reconcile("Restore", "a")
     await world.make("Restore", "b", spec)
-    second = await world.look("Restore", "b")
+    second = await world.reconcile("Restore", "b")
     assert condition(second, "Failed") == ("True", "AnotherRestore")
-    assert (await world.look("Restore", "a"))["status"]["phase"] == "Running"
+    assert (await world.reconcile("Restore", "a"))["status"]["phase"] == "Running"
 
 
 async def test_restore_with_a_mistyped_source_yields_to_a_corrected_one(world: World) -> None:
     await source(world)
     target = {"target": {"cluster": "again"}}
     await world.make("Restore", "a", {"source": {"backup": {"name": "godo"}}, **target})
-    assert condition(await world.look("Restore", "a"), "Ready") == ("False", "MissingBackup")
+    assert condition(await world.reconcile("Restore", "a"), "Ready") == ("False", "MissingBackup")
     await world.make("Restore", "b", {"source": {"backup": {"name": "good"}}, **target})
-    assert condition(await world.look("Restore", "b"), "Ready") == ("False", "AnotherRestore")
-    assert condition(await world.look("Restore", "a"), "Failed") == ("True", "AnotherRestore")
-    assert (await world.look("Restore", "b"))["status"]["phase"] == "Running"
+    assert condition(await world.reconcile("Restore", "b"), "Ready") == ("False", "AnotherRestore")
+    assert condition(await world.reconcile("Restore", "a"), "Failed") == ("True", "AnotherRestore")
+    assert (await world.reconcile("Restore", "b"))["status"]["phase"] == "Running"
 
 
 async def test_a_restore_job_that_vanished_is_never_repeated(world: World) -> None:
@@ -254,13 +254,13 @@ async def test_a_restore_job_that_vanished_is_never_repeated(world: World) -> No
     await verified(world, "back")
     await world.serve("again")
     await world.serve_authority("again")
-    await world.look("Restore", "back")
+    await world.reconcile("Restore", "back")
     (job,) = await world.jobs("restore")
     await world.kube.delete("Job", world.namespace, job["metadata"]["name"])
-    restore = await world.look("Restore", "back")
+    restore = await world.reconcile("Restore", "back")
     assert condition(restore, "Failed") == ("True", "JobVanished")
     assert await world.jobs("restore") == []
-    await world.look("Restore", "back")
+    await world.reconcile("Restore", "back")
     assert await world.jobs("restore") == []
 
 
@@ -274,7 +274,7 @@ async def test_controller_crash_before_any_write_restores_once(world: World, cra
     started_jobs: set[str] = set()
     for _ in range(16):
         with suppress(ControllerCrash):
-            await world.look("Restore", "back")
+            await world.reconcile("Restore", "back")
         if world.kube.crash_before is not None and world.kube.changes >= world.kube.crash_before:
             world.kube.crash_before = None
             world.forget()

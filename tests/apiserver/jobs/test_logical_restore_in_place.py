@@ -81,10 +81,10 @@ async def set_up_application(world: World) -> Orders:
     """Create an available cluster, a logical Backup, the application's workloads and an unrelated workload."""
     orders = await orders_of(world)
     await world.make("Backup", "good", {"cluster": "orders"})
-    backup = await world.look("Backup", "good")
+    backup = await world.reconcile("Backup", "good")
     (job,) = await world.jobs("backup")
     await world.finish(job, backup_result(backup["status"]["backupName"]))
-    assert (await world.look("Backup", "good"))["status"]["phase"] == "Complete"
+    assert (await world.reconcile("Backup", "good"))["status"]["phase"] == "Complete"
     await workload(world, "Deployment", "web", 3, **SHOP)
     await workload(world, "StatefulSet", "queue", 2, **SHOP)
     await workload(world, "Deployment", "idle", 0, **SHOP)
@@ -99,7 +99,7 @@ async def request_restore(world: World, *, source: Object | None = None, **in_pl
         "inPlace": {"confirm": "orders", "applicationSelector": {"matchLabels": SHOP}, **in_place},
     }
     await world.make("Restore", "back", spec)
-    return await world.look("Restore", "back")
+    return await world.reconcile("Restore", "back")
 
 
 async def advance_to_closed_gate(world: World, orders: Orders) -> Object:
@@ -107,9 +107,9 @@ async def advance_to_closed_gate(world: World, orders: Orders) -> Object:
     await verified(world, "back")
     await settle(world, "Deployment", "web")
     await settle(world, "StatefulSet", "queue")
-    await world.look("Restore", "back")
+    await world.reconcile("Restore", "back")
     await orders.reconcile()
-    return await world.look("Restore", "back")
+    return await world.reconcile("Restore", "back")
 
 
 @pytest.mark.core
@@ -121,42 +121,42 @@ async def test_in_place_restore_step_by_step(world: World) -> None:
     assert [s for s, state in states(restore).items() if state != "pending"] == FIRST_STEPS
     assert await replicas(world) == {"web": 0, "queue": 0, "idle": 0, "other": 5}
     await settle(world, "Deployment", "web")
-    restore = await world.look("Restore", "back")
+    restore = await world.reconcile("Restore", "back")
     assert restore["status"]["step"] == "stop-application"
     assert "StatefulSet queue" in restore["status"]["steps"][2]["message"]
     await orders.reconcile()
     assert await closed_by(world) == "", "clients are refused while the application is still shutting down"
     await settle(world, "StatefulSet", "queue")
-    restore = await world.look("Restore", "back")
+    restore = await world.reconcile("Restore", "back")
     assert restore["status"]["step"] == "close-door"
     assert [b["metadata"]["name"] for b in await world.kube.list("Backup", world.namespace)] == ["good"]
     await orders.reconcile()
     assert await closed_by(world) == restore["metadata"]["uid"]
 
-    restore = await world.look("Restore", "back")
+    restore = await world.reconcile("Restore", "back")
     assert restore["status"]["step"] == "safety-backup"
     safety = restore["status"]["safetyBackup"]
     await world.make("Backup", "meanwhile", {"cluster": "orders"})
-    assert condition(await world.look("Backup", "meanwhile"), "Ready") == ("False", "RestoreInProgress")
-    backup = await world.look("Backup", safety)
+    assert condition(await world.reconcile("Backup", "meanwhile"), "Ready") == ("False", "RestoreInProgress")
+    backup = await world.reconcile("Backup", safety)
     job = next(j for j in await world.jobs("backup") if j["metadata"]["ownerReferences"][0]["name"] == safety)
     await world.finish(job, backup_result(backup["status"]["backupName"]))
-    await world.look("Backup", safety)
-    restore = await world.look("Restore", "back")
+    await world.reconcile("Backup", safety)
+    restore = await world.reconcile("Restore", "back")
     (job,) = await world.jobs("restore")
     task = task_of(job).restore
     assert task is not None
     assert task.mode == "in-place"
     await world.finish(job, restored(restore["status"]["backupName"]))
-    assert (await world.look("Restore", "back"))["status"]["step"] == "open-door"
+    assert (await world.reconcile("Restore", "back"))["status"]["step"] == "open-door"
     assert await replicas(world) == {"web": 0, "queue": 0, "idle": 0, "other": 5}
     await orders.reconcile()
     assert await closed_by(world) == ""
-    done = await world.look("Restore", "back")
+    done = await world.reconcile("Restore", "back")
     assert condition(done, "Complete") == ("True", "Complete")
     assert set(states(done).values()) == {"done"}
     assert await replicas(world) == {"web": 3, "queue": 2, "idle": 0, "other": 5}
-    assert (await world.look("Backup", "meanwhile"))["status"]["phase"] == "Running"
+    assert (await world.reconcile("Backup", "meanwhile"))["status"]["phase"] == "Running"
 
 
 @pytest.mark.core
@@ -165,11 +165,11 @@ async def test_failed_restore_restarts_the_application_and_admits_clients(world:
     await request_restore(world)
     restore = await advance_to_closed_gate(world, orders)
     safety = restore["status"]["safetyBackup"]
-    await world.look("Backup", safety)
+    await world.reconcile("Backup", safety)
     job = next(j for j in await world.jobs("backup") if j["metadata"]["ownerReferences"][0]["name"] == safety)
     await world.refuse(job, failure("backup", Reason.STORE_FULL, "The store is full."))
-    await world.look("Backup", safety)
-    restore = await world.look("Restore", "back")
+    await world.reconcile("Backup", safety)
+    restore = await world.reconcile("Restore", "back")
     assert condition(restore, "Failed") == ("True", "SafetyBackupFailed")
     assert await replicas(world) == {"web": 3, "queue": 2, "idle": 0, "other": 5}
     await orders.reconcile()
@@ -202,11 +202,11 @@ async def test_clients_do_not_wait_for_a_job_that_a_quota_refuses(world: World) 
         *("patch", "resourcequota", "none", "-n", world.namespace, "--subresource=status", "--type=merge"),
         *("-p", json.dumps({"status": {"hard": no_jobs, "used": no_jobs}})),
     )
-    backup = await world.look("Backup", restore["status"]["safetyBackup"])
+    backup = await world.reconcile("Backup", restore["status"]["safetyBackup"])
     assert condition(backup, "Ready") == ("False", "JobRefused")
-    assert (await world.look("Restore", "back"))["status"]["phase"] == "Running"
+    assert (await world.reconcile("Restore", "back"))["status"]["phase"] == "Running"
     world.env.ahead[0] += 960
-    restore = await world.look("Restore", "back")
+    restore = await world.reconcile("Restore", "back")
     assert condition(restore, "Failed") == ("True", "SafetyBackupFailed")
     assert "exceeded quota" in restore["status"]["error"]["message"]
     await orders.reconcile()
@@ -219,11 +219,11 @@ async def test_clients_do_not_wait_for_a_pod_that_is_never_created(world: World,
     orders = await set_up_application(world)
     await request_restore(world)
     restore = await advance_to_closed_gate(world, orders)
-    backup = await world.look("Backup", restore["status"]["safetyBackup"])
+    backup = await world.reconcile("Backup", restore["status"]["safetyBackup"])
     job = next(j for j in await world.jobs("backup") if j["metadata"]["ownerReferences"][0]["name"] != "good")
     await world.finish(job, backup_result(backup["status"]["backupName"]))
-    await world.look("Backup", restore["status"]["safetyBackup"])
-    restore = await world.look("Restore", "back")
+    await world.reconcile("Backup", restore["status"]["safetyBackup"])
+    restore = await world.reconcile("Restore", "back")
     (job,) = await world.jobs("restore")
     since = next(s["startedAt"] for s in restore["status"]["steps"] if s["name"] == "restore")
     status = {"status": {"startTime": since}}
@@ -232,7 +232,7 @@ async def test_clients_do_not_wait_for_a_pod_that_is_never_created(world: World,
     progress = {"status": {"progress": {"step": "Checking", "updatedAt": at.isoformat()}}}
     await world.kube.patch("Restore", world.namespace, "back", progress, subresource="status")
     world.env.ahead[0] += 960
-    restore = await world.look("Restore", "back")
+    restore = await world.reconcile("Restore", "back")
     assert restore["status"]["phase"] == ("Running" if began else "Failed")
     if not began:
         assert condition(restore, "Failed") == ("True", "PodWaiting")
@@ -339,7 +339,7 @@ async def test_restore_or_backup_recreated_without_status_does_not_run_again(wor
         await world.kube.delete(kind, world.namespace, name)
         annotations = {"annotations": before["metadata"]["annotations"]}
         await world.make(kind, name, before["spec"], metadata=annotations)
-        again = await world.look(kind, name)
+        again = await world.reconcile(kind, name)
         assert condition(again, "Failed") == ("True", "Recreated")
     assert await replicas(world) == {"web": 3, "queue": 2, "idle": 0, "other": 5}
 
@@ -351,7 +351,7 @@ async def test_leftover_job_of_a_failed_restore_is_deleted(world: World) -> None
     (job,) = await world.jobs("verify")
     status = {**restore["status"], "phase": "Failed", "job": job["metadata"]["name"]}
     await world.kube.patch("Restore", world.namespace, "back", {"status": status}, subresource="status")
-    await world.look("Restore", "back")
+    await world.reconcile("Restore", "back")
     assert await world.jobs("verify") == []
 
 
@@ -365,10 +365,10 @@ async def test_restore_waits_for_terminating_application_pods(world: World) -> N
     await verified(world, "back")
     await settle(world, "Deployment", "web")
     await settle(world, "StatefulSet", "queue")
-    restore = await world.look("Restore", "back")
+    restore = await world.reconcile("Restore", "back")
     assert restore["status"]["step"] == "stop-application"
     await world.kube.patch("Pod", world.namespace, "web-1", {"status": {"phase": "Succeeded"}}, subresource="status")
-    assert (await world.look("Restore", "back"))["status"]["step"] == "close-door"
+    assert (await world.reconcile("Restore", "back"))["status"]["step"] == "close-door"
 
 
 async def test_empty_selector_value_is_not_a_wildcard(world: World) -> None:
@@ -418,7 +418,7 @@ async def test_restore_from_a_schedule_ignores_a_backup_that_finished_after_the_
     labels = {"labels": {SCHEDULE_LABEL: "nightly"}}
     for name in ("before", "after"):
         await world.make("Backup", name, {"cluster": "orders"}, metadata=labels)
-        backup = await world.look("Backup", name)
+        backup = await world.reconcile("Backup", name)
         if name == "after":
             restore = await request_restore(world, source={"schedule": {"name": "nightly"}})
             assert condition(restore, "Ready") == ("False", "BackupInProgress")
@@ -429,10 +429,10 @@ async def test_restore_from_a_schedule_ignores_a_backup_that_finished_after_the_
             ended = datetime.now(UTC).replace(microsecond=0) + timedelta(minutes=5)
             result = replace(result, backup=replace(result.backup, finished=f"{ended:%FT%T}.000Z"))
         await world.finish(job, result)
-        assert (await world.look("Backup", name))["status"]["phase"] == "Complete"
+        assert (await world.reconcile("Backup", name))["status"]["phase"] == "Complete"
         if name == "before":
             chosen = backup["status"]["backupName"]
-    await world.look("Restore", "back")
+    await world.reconcile("Restore", "back")
     (check,) = await world.jobs("verify")
     task = task_of(check).verify
     assert task is not None

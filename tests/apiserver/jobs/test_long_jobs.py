@@ -32,7 +32,7 @@ def container(job):
 
 async def drill_after(world, seconds):
     world.env.ahead[0] += seconds
-    schedule = await world.look("BackupSchedule", "hourly")
+    schedule = await world.reconcile("BackupSchedule", "hourly")
     return schedule, (await world.jobs("drill"))[0]
 
 
@@ -42,7 +42,7 @@ async def test_a_running_backup_outlives_its_first_deadline(world):
     _, job = await start_backup(world)
     await start_pod(world, job, running())
     world.env.ahead[0] += 23 * HOUR
-    await world.look("Backup", "by-hand")
+    await world.reconcile("Backup", "by-hand")
     (job,) = await world.jobs("backup")
     assert job["spec"]["activeDeadlineSeconds"] > 26 * HOUR
     assert {"name": "MATRIARCH_STALL_SECONDS", "value": str(24 * HOUR)} in container(job)["env"]
@@ -54,7 +54,7 @@ async def test_a_backup_keeps_its_deadline_in_an_image_without_stall_detection(w
     _, job = await start_backup(world)
     await start_pod(world, job, running(ready=False))
     world.env.ahead[0] += 23 * HOUR
-    await world.look("Backup", "by-hand")
+    await world.reconcile("Backup", "by-hand")
     (job,) = await world.jobs("backup")
     assert job["spec"]["activeDeadlineSeconds"] == 24 * HOUR
     assert "matriarch.common.stalls" in container(job)["readinessProbe"]["exec"]["command"][-1]
@@ -83,7 +83,7 @@ async def test_a_drill_that_fits_no_node_names_the_field(world):
     schedule, _ = await drill_after(world, 1)
     assert condition(schedule, "Restorable") == ("Unknown", "NoRoom")
     world.env.ahead[0] += 4 * HOUR
-    ended = (await world.look("BackupSchedule", "hourly"))["status"]["lastDrill"]
+    ended = (await world.reconcile("BackupSchedule", "hourly"))["status"]["lastDrill"]
     assert ended["reason"] == "NoRoom"
     assert "spec.drill.storage.storageClassName" in ended["message"]
 
@@ -92,6 +92,6 @@ async def test_the_memory_of_a_restore_follows_the_number_of_files(world):
     await source(world)
     await physical(world, "good", 2, physical={"files": 1_000_000})
     await world.make("Restore", "back", {"source": {"backup": {"name": "good"}}, "target": {"cluster": "again"}})
-    await world.look("Restore", "back")
+    await world.reconcile("Restore", "back")
     (job,) = await world.jobs("verify")
     assert quantity(container(job)["resources"]["limits"]["memory"]) > 2 << 30

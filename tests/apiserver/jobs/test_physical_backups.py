@@ -28,7 +28,7 @@ async def test_a_physical_backup_runs_beside_a_replica_and_one_with_bad_pages_is
     result = backup_result(f"{chosen}abcdef")
     assert result.backup is not None
     await world.finish(job, replace(result, backup=replace(result.backup, tables=0, rows=0, physical=pages)))
-    done = await world.look("Backup", "files")
+    done = await world.reconcile("Backup", "files")
     assert condition(done, "Complete") == ("True", "Suspect")
     assert condition(done, "Suspect") == ("True", "PageChecksums")
     assert done["status"]["backupName"] == f"{chosen}abcdef"
@@ -43,7 +43,7 @@ async def test_a_physical_backup_runs_beside_a_replica_and_one_with_bad_pages_is
     assert "lastBackup" not in cluster["status"]["backup"]
     restore = {"source": {"backup": {"name": "files"}}, "target": {"cluster": "copy"}}
     await world.make("Restore", "of-bad-pages", restore)
-    refused = await world.look("Restore", "of-bad-pages")
+    refused = await world.reconcile("Restore", "of-bad-pages")
     assert condition(refused, "Failed") == ("True", "Suspect")
     assert await world.jobs("verify") == []
 
@@ -63,7 +63,7 @@ async def test_incremental_backup_is_requested_and_reports_its_parent(world: Wor
         parent="k3vq7m2xw4abcdef", increments=2, whole_size=8 << 30,
     )  # fmt: skip
     await world.finish(job, replace(result, backup=replace(result.backup, tables=0, rows=0, physical=pages)))
-    shown = (await world.look("Backup", "files"))["status"]["physical"]
+    shown = (await world.reconcile("Backup", "files"))["status"]["physical"]
     assert shown["type"] == "incremental"
     assert (shown["parent"], shown["increments"], shown["wholeBytes"]) == ("k3vq7m2xw4abcdef", 2, 8 << 30)
     assert "fullBecause" not in shown
@@ -82,14 +82,14 @@ async def test_first_physical_backup_waits_a_limited_time_for_wal_archiving_to_s
         return cluster["status"]["backup"].get("archive")
 
     await world.make("Backup", "rows", {"cluster": "orders"})
-    await world.look("Backup", "rows")
+    await world.reconcile("Backup", "rows")
     assert await archive_status() is None, "a logical backup needs no WAL"
     (job,) = await world.jobs("backup")
-    await world.finish(job, backup_result((await world.look("Backup", "rows"))["status"]["backupName"] + "abcdef"))
-    await world.look("Backup", "rows")
+    await world.finish(job, backup_result((await world.reconcile("Backup", "rows"))["status"]["backupName"] + "abcdef"))
+    await world.reconcile("Backup", "rows")
 
     await world.make("Backup", "files", {"cluster": "orders", "method": "physical"})
-    waiting = await world.look("Backup", "files")
+    waiting = await world.reconcile("Backup", "files")
     assert condition(waiting, "Ready") == ("False", "ArchiveBegins")
     archive = await archive_status()
     assert isinstance(archive, dict)
@@ -97,7 +97,7 @@ async def test_first_physical_backup_waits_a_limited_time_for_wal_archiving_to_s
     assert "proven" not in archive
     assert len(await world.jobs("backup")) == 1
     world.env.ahead[0] += 61
-    assert (await world.look("Backup", "files"))["status"]["phase"] == "Running"
+    assert (await world.reconcile("Backup", "files"))["status"]["phase"] == "Running"
     assert len(await world.jobs("backup")) == 2
 
 
@@ -107,12 +107,12 @@ async def test_backup_waits_longer_while_pods_lack_the_store_credentials(world: 
     await members(world, archives=False, outdated=True)
     await world.make("Backup", "files", {"cluster": "orders", "method": "physical"})
     world.env.ahead[0] += 61
-    assert condition(await world.look("Backup", "files"), "Ready") == ("False", "ArchiveBegins")
+    assert condition(await world.reconcile("Backup", "files"), "Ready") == ("False", "ArchiveBegins")
     cluster = await world.kube.get("DatabaseCluster", world.namespace, "orders")
     assert cluster is not None
     assert "archive" not in cluster["status"]["backup"], "no Pod could archive yet"
     world.env.ahead[0] += 600
-    assert (await world.look("Backup", "files"))["status"]["phase"] == "Running"
+    assert (await world.reconcile("Backup", "files"))["status"]["phase"] == "Running"
 
 
 async def test_existing_archive_is_recognized_from_the_lease(world: World) -> None:
@@ -132,7 +132,7 @@ async def test_read_write_once_pod_volumes_are_rejected_before_a_job_is_created(
     await world.cluster()
     await members(world, mode="ReadWriteOncePod")
     await world.make("Backup", "files", {"cluster": "orders", "method": "physical"})
-    failed = await world.look("Backup", "files")
+    failed = await world.reconcile("Backup", "files")
     assert condition(failed, "Failed") == ("True", "VolumeNotShared")
     assert await world.jobs() == []
 

@@ -36,7 +36,7 @@ async def test_point_in_time_recovery_step_by_step(world: World) -> None:
     spec["target"]["overrides"] = {"instances": 1}
     created = await world.make("Restore", "back", spec)
     uid = created["metadata"]["uid"]
-    restore = await world.look("Restore", "back")
+    restore = await world.reconcile("Restore", "back")
     steps = ["check", "verify", "create-cluster", "prepare-volume", "restore", "start"]
     assert [s["name"] for s in restore["status"]["steps"]] == steps
     (job,) = await world.jobs("verify")
@@ -48,7 +48,7 @@ async def test_point_in_time_recovery_step_by_step(world: World) -> None:
     assert await world.kube.get("DatabaseCluster", world.namespace, "again") is None, "created before verification"
 
     await world.finish(job, checked(file_of(2)))
-    restore = await world.look("Restore", "back")
+    restore = await world.reconcile("Restore", "back")
     cluster = await world.kube.get("DatabaseCluster", world.namespace, "again")
     assert cluster is not None
     assert cluster["metadata"]["annotations"][names.FILLED_BY] == f"back/{uid}"
@@ -57,7 +57,7 @@ async def test_point_in_time_recovery_step_by_step(world: World) -> None:
     assert await world.jobs("restore") == []
 
     await hold(world, "again", uid)
-    await world.look("Restore", "back")
+    await world.reconcile("Restore", "back")
     (job,) = await world.jobs("restore")
     pod = job["spec"]["template"]["spec"]
     assert {"name": "data", "persistentVolumeClaim": {"claimName": "again-1"}} in pod["volumes"]
@@ -70,7 +70,7 @@ async def test_point_in_time_recovery_step_by_step(world: World) -> None:
     assert (await lease_of(world, "again")).held, "an instance could start on an empty volume"
 
     await world.finish(job, recovered(file_of(2), "Subscriptions were disabled: shop.s."))
-    restore = await world.look("Restore", "back")
+    restore = await world.reconcile("Restore", "back")
     state = await lease_of(world, "again")
     assert state.filling == RestoreHold(uid, done=True)
     lease = await world.kube.get("Lease", world.namespace, "again")
@@ -78,7 +78,7 @@ async def test_point_in_time_recovery_step_by_step(world: World) -> None:
     assert lease["metadata"]["annotations"][names.DELETION_POLICY] == "Retain"
     assert condition(restore, "Ready") == ("False", "WaitingForCluster")
     await serve(world, "again")
-    done = await world.look("Restore", "back")
+    done = await world.reconcile("Restore", "back")
     assert condition(done, "Complete") == ("True", "Complete")
     status = done["status"]
     (message,) = (c["message"] for c in status["conditions"] if c["type"] == "Complete")
@@ -118,7 +118,7 @@ async def test_invalid_restore_is_rejected_before_anything_is_created(
     await source(world, backup={"stores": [S3], "walArchive": {"store": S3["name"]}})
     await physical(world, "good", 2, **backup)
     await world.make("Restore", "back", {**restore_of({"backup": {"name": "good"}}), **spec})
-    restore = await world.look("Restore", "back")
+    restore = await world.reconcile("Restore", "back")
     assert condition(restore, "Failed") == ("True", reason)
     assert [await world.jobs(purpose) for purpose in ("verify", "restore")] == [[], []]
     assert await world.kube.get("DatabaseCluster", world.namespace, "again") is None
@@ -129,7 +129,7 @@ async def test_restore_from_a_schedule_rejects_a_nonexistent_date(world: World) 
     await physical(world, "nightly-2", 2, schedule="nightly")
     invalid = restore_of({"schedule": {"name": "nightly"}}, recoveryTarget={"time": "2026-06-31T00:00:00Z"})
     await world.make("Restore", "back", invalid)
-    restore = await world.look("Restore", "back")
+    restore = await world.reconcile("Restore", "back")
     assert condition(restore, "Failed") == ("True", "InvalidTarget")
 
 
@@ -141,17 +141,17 @@ async def test_logical_backup_rejects_a_recovery_target(world: World) -> None:
     status = {"phase": "Complete", "backupName": file_of(3), "store": S3, "finishedAt": "2026-03-01T03:10:00Z"}
     await world.kube.apply_status({**obj, "status": status}, manager="matriarch-controller")
     await world.make("Restore", "back", restore_of({"backup": {"name": "dump"}}, recoveryTarget={"to": "latest"}))
-    assert condition(await world.look("Restore", "back"), "Failed") == ("True", "LogicalBackup")
+    assert condition(await world.reconcile("Restore", "back"), "Failed") == ("True", "LogicalBackup")
 
 
 async def test_failed_verification_creates_no_cluster(world: World) -> None:
     await source(world)
     await physical(world, "good", 2)
     await world.make("Restore", "back", restore_of({"backup": {"name": "good"}}, recoveryTarget={"lsn": "FF/0"}))
-    await world.look("Restore", "back")
+    await world.reconcile("Restore", "back")
     (job,) = await world.jobs("verify")
     await world.refuse(job, failure("verify", Reason.TARGET_TOO_LATE, "FF/0 is after the newest archived WAL."))
-    restore = await world.look("Restore", "back")
+    restore = await world.reconcile("Restore", "back")
     assert condition(restore, "Failed") == ("True", "TargetTooLate")
     assert "Nothing was changed" in restore["status"]["error"]["message"]
     assert await world.kube.get("DatabaseCluster", world.namespace, "again") is None
@@ -177,16 +177,16 @@ async def test_restore_from_a_schedule_selects_the_newest_good_backup_before_the
     await physical(world, "by-hand", 6)
     more = {"recoveryTarget": target} if target else {}
     await world.make("Restore", "back", restore_of({"schedule": {"name": "nightly"}}, **more))
-    await world.look("Restore", "back")
+    await world.reconcile("Restore", "back")
     (job,) = await world.jobs("verify")
     task = task_of(job).verify
     assert task is not None
     assert task.backup == file_of(chosen)
     await world.finish(job, checked(file_of(chosen)))
     await physical(world, "nightly-7", 7, schedule="nightly")  # meanwhile
-    restore = await world.look("Restore", "back")
+    restore = await world.reconcile("Restore", "back")
     await hold(world, "again", restore["metadata"]["uid"])
-    await world.look("Restore", "back")
+    await world.reconcile("Restore", "back")
     (job,) = await world.jobs("restore")
     recover = task_of(job).recover
     assert recover is not None
@@ -210,16 +210,16 @@ async def test_job_selects_the_backup_if_only_the_store_can_locate_the_target(
     for hour in (2, 3):
         await physical(world, f"nightly-{hour}", hour, schedule="nightly")
     await world.make("Restore", "back", restore_of({"schedule": {"name": "nightly"}}, recoveryTarget=target))
-    await world.look("Restore", "back")
+    await world.reconcile("Restore", "back")
     (job,) = await world.jobs("verify")
     task = task_of(job).verify
     assert task is not None
     assert (task.backup, task.manifest_sha256) == ("latest", None)
     await world.finish(job, replace(checked(file_of(chosen)), warnings=("It was taken.",)))
     await physical(world, "nightly-7", 7, schedule="nightly")  # meanwhile
-    restore = await world.look("Restore", "back")
+    restore = await world.reconcile("Restore", "back")
     await hold(world, "again", restore["metadata"]["uid"])
-    restore = await world.look("Restore", "back")
+    restore = await world.reconcile("Restore", "back")
     assert restore["status"]["backupName"] == file_of(chosen)
     assert {s["name"]: s.get("message") for s in restore["status"]["steps"]}["verify"] == "It was taken."
     (job,) = await world.jobs("restore")
@@ -237,7 +237,7 @@ async def test_restore_from_a_logical_schedule_uses_the_newest_backup_and_reject
         await physical(world, name, int(name[-1]), schedule="nightly", method="logical")
     more = {"recoveryTarget": target} if target else {}
     await world.make("Restore", "back", restore_of({"schedule": {"name": "nightly"}}, **more))
-    restore = await world.look("Restore", "back")
+    restore = await world.reconcile("Restore", "back")
     if reason is not None:
         assert condition(restore, "Failed") == ("True", reason)
         return
@@ -246,9 +246,9 @@ async def test_restore_from_a_logical_schedule_uses_the_newest_backup_and_reject
     assert task is not None
     assert (task.method, task.backup) == ("logical", file_of(3))
     await physical(world, "nightly-4", 4, schedule="nightly")  # the schedule was changed meanwhile
-    await world.look("Restore", "back")
+    await world.reconcile("Restore", "back")
     await world.finish(job, checked(file_of(3)))
-    restore = await world.look("Restore", "back")
+    restore = await world.reconcile("Restore", "back")
     assert [step["name"] for step in restore["status"]["steps"]][2:4] == ["create-cluster", "wait-ready"]
     assert restore["status"]["backupName"] == file_of(3)
 
@@ -257,15 +257,15 @@ async def test_deleting_the_target_cluster_deletes_the_restore_job(world: World)
     await source(world)
     await physical(world, "good", 2)
     await world.make("Restore", "back", restore_of({"backup": {"name": "good"}}))
-    await world.look("Restore", "back")
+    await world.reconcile("Restore", "back")
     (job,) = await world.jobs("verify")
     await world.finish(job, checked(file_of(2)))
-    restore = await world.look("Restore", "back")
+    restore = await world.reconcile("Restore", "back")
     await hold(world, "again", restore["metadata"]["uid"])
-    await world.look("Restore", "back")
+    await world.reconcile("Restore", "back")
     assert len(await world.jobs("restore")) == 1
     await world.kube.delete("DatabaseCluster", world.namespace, "again")
-    assert condition(await world.look("Restore", "back"), "Failed") == ("True", "TargetDeleted")
+    assert condition(await world.reconcile("Restore", "back"), "Failed") == ("True", "TargetDeleted")
     left = [j for j in await world.jobs("restore") if "deletionTimestamp" not in j["metadata"]]
     assert left == [], "the Job is still restoring a volume of the deleted cluster"
 
@@ -282,7 +282,7 @@ async def test_restore_completes_after_a_controller_crash_before_any_write(world
     finished: set[str] = set()
     for _ in range(20):
         with suppress(ControllerCrash):
-            await world.look("Restore", "back")
+            await world.reconcile("Restore", "back")
         if world.kube.crash_before is not None and world.kube.changes >= world.kube.crash_before:
             world.kube.crash_before = None
             world.forget()

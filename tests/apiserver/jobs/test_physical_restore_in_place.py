@@ -65,7 +65,7 @@ def in_place(source: Object | None = None, **more: Any) -> Object:
 async def complete_safety_backup(world: World, restore: Object) -> Object:
     """Complete the safety Backup, and return the reconciled Restore."""
     await complete(world, restore["status"]["safetyBackup"], 9)
-    return await world.look("Restore", "back")
+    return await world.reconcile("Restore", "back")
 
 
 async def complete(world: World, name: str, hour: int) -> None:
@@ -82,10 +82,10 @@ def base_of(restore: Object) -> str:
 async def verified_restore(world: World, **more: Any) -> Object:
     await physical(world, "good", 2)
     await world.make("Restore", "back", in_place(**more))
-    await world.look("Restore", "back")
+    await world.reconcile("Restore", "back")
     (job,) = await world.jobs("verify")
     await world.finish(job, checked(file_of(2)))
-    return await world.look("Restore", "back")
+    return await world.reconcile("Restore", "back")
 
 
 async def request_restore(world: World, **more: Any) -> Object:
@@ -93,10 +93,10 @@ async def request_restore(world: World, **more: Any) -> Object:
     restore = await verified_restore(world, **more)
     if await world.kube.get("Backup", world.namespace, base_of(restore)) is not None:
         await complete(world, base_of(restore), 8)
-        await world.look("Restore", "back")
+        await world.reconcile("Restore", "back")
     await reconcile_cluster(Key("DatabaseCluster", world.namespace, "orders"), world.env)
     await apply_gate_config(world)
-    return await world.look("Restore", "back")
+    return await world.reconcile("Restore", "back")
 
 
 async def suspended_cluster(world: World, **spec: Any) -> Orders:
@@ -106,7 +106,7 @@ async def suspended_cluster(world: World, **spec: Any) -> Orders:
     assert (await orders.lease()).suspended
     await orders.reconcile(3)
     assert await orders.pods() == []
-    await world.look("Restore", "back")
+    await world.reconcile("Restore", "back")
     assert len(await world.jobs("restore")) == 1
     return orders
 
@@ -143,7 +143,7 @@ async def test_the_base_of_the_safety_backup_is_taken_while_clients_are_served(w
     assert await world.kube.get("Backup", world.namespace, restore["status"]["safetyBackup"]) is None
     await orders.reconcile()
     assert (await orders.condition("Ready"))[1] != "Restoring"
-    base = await world.look("Backup", base_of(restore))
+    base = await world.reconcile("Backup", base_of(restore))
     assert base["status"]["phase"] == "Running", "it must not queue behind its own Restore"
     assert "incremental" in base["spec"]
     assert base["status"]["id"] in (await gather(world.namespace, "orders", world.env)).read
@@ -194,7 +194,7 @@ async def test_in_place_restore_step_by_step(world: World) -> None:
     assert "Restore back" in ready[2]
     assert await orders.policies() == KEEP, "the volumes still hold user data"
 
-    await world.look("Restore", "back")
+    await world.reconcile("Restore", "back")
     (job,) = await world.jobs("restore")
     assert job["spec"]["suspend"] is False
     pod = job["spec"]["template"]["spec"]
@@ -214,22 +214,22 @@ async def test_in_place_restore_step_by_step(world: World) -> None:
     assert await orders.pods() == []
 
     await world.finish(job, recovered(file_of(2)))
-    restore = await world.look("Restore", "back")
+    restore = await world.reconcile("Restore", "back")
     assert (await orders.lease()).filling == RestoreHold(uid, done=True, epoch=1)
     assert condition(restore, "Ready") == ("False", "WaitingForCluster")
     assert await orders.policies() == KEEP
     await orders.reconcile()
     assert await orders.pods() == list(INSTANCES)
-    assert condition(await world.look("Restore", "back"), "Ready") == ("False", "WaitingForCluster")
+    assert condition(await world.reconcile("Restore", "back"), "Ready") == ("False", "WaitingForCluster")
 
     await orders.bootstrap(NEW_SYSTEM)
     await orders.start()
     await orders.answer(kept=(uid,))
     await orders.reconcile(2)
-    opening = await world.look("Restore", "back")
+    opening = await world.reconcile("Restore", "back")
     assert opening["status"]["step"] == "open-door"
     await orders.reconcile(2)
-    done = await world.look("Restore", "back")
+    done = await world.reconcile("Restore", "back")
     assert condition(done, "Complete") == ("True", "Complete")
     (message,) = (c["message"] for c in done["status"]["conditions"] if c["type"] == "Complete")
     assert f"remain in the folder {world.namespace}/orders-{SYSTEM} of the backup stores" in message
@@ -281,7 +281,7 @@ async def test_a_job_that_fails_leaves_the_cluster_as_it_was(world: World) -> No
     before = lease_changes.resumed(held, held.filling.restore)
     (job,) = await world.jobs("restore")
     await world.refuse(job, failure("recover", Reason.OBJECT_CORRUPT, "Pack 3 is not what it was."))
-    restore = await world.look("Restore", "back")
+    restore = await world.reconcile("Restore", "back")
     assert condition(restore, "Failed") == ("True", "ObjectCorrupt")
     assert "keeps its existing data" in restore["status"]["error"]["message"]
     await orders.reconcile()
@@ -327,7 +327,7 @@ async def test_deleting_the_restore_after_its_job_succeeded_keeps_the_new_data(w
     orders = await suspended_cluster(world)
     (job,) = await world.jobs("restore")
     await world.finish(job, recovered(file_of(2)))
-    await world.look("Restore", "back")
+    await world.reconcile("Restore", "back")
     await world.kube.delete("Restore", world.namespace, "back")
     await orders.reconcile(3)
     assert (await orders.lease()).filling is not None
@@ -362,7 +362,7 @@ async def test_invalid_restore_is_rejected_before_anything_is_created(
     before = await orders.lease_object()
     await physical(world, "good", 2)
     await world.make("Restore", "back", in_place(**restore))
-    found = await world.look("Restore", "back")
+    found = await world.reconcile("Restore", "back")
     assert condition(found, "Failed") == ("True", reason)
     assert message in found["status"]["error"]["message"]
     assert [await world.jobs(purpose) for purpose in ("verify", "restore")] == [[], []]
@@ -379,12 +379,12 @@ async def test_another_major_version_is_refused(world: World, *, recorded: bool)
     status = {**status, "postgresVersion": "18.6" if recorded else "unknown"}
     await world.kube.apply_status({**backup, "status": status}, manager="matriarch-controller")
     await world.make("Restore", "back", in_place())
-    found = await world.look("Restore", "back")
+    found = await world.reconcile("Restore", "back")
     if not recorded:
         (job,) = await world.jobs("verify")
         report = checked(file_of(2))
         await world.finish(job, replace(report, backup=replace(report.backup, server_version="18.6")))
-        found = await world.look("Restore", "back")
+        found = await world.reconcile("Restore", "back")
     assert condition(found, "Failed") == ("True", "VersionUnsupported")
     assert await orders.lease_object() == before
 
@@ -396,7 +396,7 @@ async def test_in_place_restore_of_a_replica_cluster_is_rejected(world: World) -
     await world.make("Secret", "orders-backup-key", stringData={"key": "AAECAwQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh8="})
     await physical(world, "good", 2)
     await world.make("Restore", "back", in_place())
-    found = await world.look("Restore", "back")
+    found = await world.reconcile("Restore", "back")
     assert condition(found, "Failed") == ("True", "ReplicaCluster")
     assert "primary.example.com" in found["status"]["error"]["message"]
     assert [await world.jobs(purpose) for purpose in ("verify", "restore")] == [[], []]
@@ -416,7 +416,7 @@ async def test_no_store_is_needed_if_the_safety_backup_is_skipped(world: World) 
     assert (await orders.lease()).suspended
     await orders.reconcile(3)
     assert await orders.pods() == []
-    await world.look("Restore", "back")
+    await world.reconcile("Restore", "back")
     assert len(await world.jobs("restore")) == 1
 
 
@@ -426,7 +426,7 @@ async def test_restore_waits_for_an_incomplete_backup(world: World) -> None:
     await world.make("Backup", "good", {"cluster": "orders", "method": "physical"})
     await world.make("Restore", "back", in_place(inPlace={"skipSafetyBackup": True}))
     await world.make("Restore", "other", {**in_place({"backup": {"name": "none"}}, inPlace={"skipSafetyBackup": True})})
-    found = await world.look("Restore", "back")
+    found = await world.reconcile("Restore", "back")
     assert condition(found, "Ready") == ("False", "BackupNotComplete")
 
 
@@ -437,7 +437,7 @@ async def test_logical_backups_replace_nothing_without_a_safety_backup(world: Wo
     await complete(world, "dump", 3)
     spec = in_place({"backup": {"name": "dump"}}, inPlace={"skipSafetyBackup": True})
     await world.make("Restore", "back", spec)
-    assert condition(await world.look("Restore", "back"), "Failed") == ("True", "SafetyBackupNeeded")
+    assert condition(await world.reconcile("Restore", "back"), "Failed") == ("True", "SafetyBackupNeeded")
 
 
 async def test_verify_job_uses_the_image_of_the_target_cluster(world: World) -> None:
@@ -448,7 +448,7 @@ async def test_verify_job_uses_the_image_of_the_target_cluster(world: World) -> 
     await world.make("Backup", "good", {"cluster": "other", "method": "physical"})
     await complete(world, "good", 2)
     await world.make("Restore", "back", in_place())
-    await world.look("Restore", "back")
+    await world.reconcile("Restore", "back")
     (job,) = await world.jobs("verify")
     assert job["spec"]["template"]["spec"]["containers"][0]["image"] == "example.com/orders:1"
 
@@ -461,7 +461,7 @@ async def test_deleting_a_suspended_cluster_fails_the_restore_and_follows_the_de
     held = await orders.lease()
     assert held.filling is not None
     await world.kube.delete("DatabaseCluster", world.namespace, "orders")
-    restore = await world.look("Restore", "back")
+    restore = await world.reconcile("Restore", "back")
     assert condition(restore, "Failed") == ("True", "TargetDeleted")
     assert [j for j in await world.jobs("restore") if "deletionTimestamp" not in j["metadata"]] == []
     await orders.reconcile(2)
@@ -492,7 +492,7 @@ async def test_restore_completes_after_a_controller_crash_before_any_write(world
     restored = False
     for _ in range(24):
         with suppress(ControllerCrash):
-            await world.look("Restore", "back")
+            await world.reconcile("Restore", "back")
             await orders.reconcile()
         if world.kube.crash_before is not None and world.kube.changes >= world.kube.crash_before:
             world.kube.crash_before = None
@@ -539,7 +539,7 @@ async def test_command_line_creates_an_in_place_restore(world: World, api_server
     )  # fmt: skip
     stdout, stderr = await process.communicate()
     assert process.returncode == 0, stderr
-    restore = await world.look("Restore", stdout.decode().strip())
+    restore = await world.reconcile("Restore", stdout.decode().strip())
     assert restore["spec"]["inPlace"] == {"confirm": "orders", "skipSafetyBackup": True}
     assert restore["spec"]["recoveryTarget"] == {"time": "2026-03-01T04:00:00Z"}
     assert [s["name"] for s in restore["status"]["steps"]] == STEPS

@@ -23,16 +23,18 @@ async def test_source_reports_the_wal_position_needed_for_a_recent_target_time(w
     target_time = world.env.now()
     spec = restore_of({"backup": {"name": "good"}}, recoveryTarget={"time": target_time.isoformat()})
     await world.make("Restore", "back", spec)
-    restore = await world.look("Restore", "back")
+    restore = await world.reconcile("Restore", "back")
     assert condition(restore, "Ready") == ("False", "WaitingForWal")
     assert await world.jobs("verify") == []
 
     world.env.ahead[0] += 10
-    assert condition(await world.look("Restore", "back"), "Ready") == ("False", "WaitingForWal"), "no agent reply"
+    assert condition(await world.reconcile("Restore", "back"), "Ready") == ("False", "WaitingForWal"), "no agent reply"
     orders.agents.segment = {"at": target_time.timestamp() + 1, "timeline": 2, "lsn": "0/4000000"}
-    assert condition(await world.look("Restore", "back"), "Ready") == ("False", "WaitingForWal"), "its clock is behind"
+    assert condition(await world.reconcile("Restore", "back"), "Ready") == ("False", "WaitingForWal"), (
+        "its clock is behind"
+    )
     orders.agents.segment = {"at": target_time.timestamp() + 9, "timeline": 2, "lsn": "0/5000000"}
-    restore = await world.look("Restore", "back")
+    restore = await world.reconcile("Restore", "back")
     assert restore["status"]["sourceWal"] == {"timeline": 2, "lsn": "0/5000000"}
     (job,) = await world.jobs("verify")
     task = task_of(job).verify
@@ -41,9 +43,9 @@ async def test_source_reports_the_wal_position_needed_for_a_recent_target_time(w
 
     orders.agents.segment = None  # the position is reported once, and reused by the restore Job
     await world.finish(job, checked(file_of(2)))
-    await world.look("Restore", "back")
+    await world.reconcile("Restore", "back")
     await hold(world, "again", restore["metadata"]["uid"])
-    await world.look("Restore", "back")
+    await world.reconcile("Restore", "back")
     (job,) = await world.jobs("restore")
     recover = task_of(job).recover
     assert recover is not None
@@ -56,7 +58,7 @@ async def test_restore_to_an_older_time_does_not_wait_for_an_unreachable_source(
     target_time = world.env.now() - timedelta(minutes=3)
     spec = restore_of({"backup": {"name": "good"}}, recoveryTarget={"time": target_time.isoformat()})
     await world.make("Restore", "back", spec)
-    await world.look("Restore", "back")
+    await world.reconcile("Restore", "back")
     (job,) = await world.jobs("verify")
     task = task_of(job).verify
     assert task is not None
@@ -71,10 +73,10 @@ async def test_current_wal_is_archived_before_the_restore(world: World, target: 
     orders = await orders_of(world, backup={"stores": [S3], "walArchive": {"store": S3["name"]}})
     await physical(world, "good", 2)
     await world.make("Restore", "back", restore_of({"backup": {"name": "good"}}, recoveryTarget=target))
-    assert condition(await world.look("Restore", "back"), "Ready") == ("False", "WaitingForWal"), "no agent reply"
+    assert condition(await world.reconcile("Restore", "back"), "Ready") == ("False", "WaitingForWal"), "no agent reply"
     assert await world.jobs("verify") == []
     orders.agents.segment = {"at": world.env.now().timestamp(), "timeline": 2, "lsn": "0/5000000"}
-    await world.look("Restore", "back")
+    await world.reconcile("Restore", "back")
     (job,) = await world.jobs("verify")
     task = task_of(job).verify
     assert task is not None
@@ -86,7 +88,7 @@ async def test_unreachable_source_does_not_block_a_restore_to_latest(world: Worl
     await physical(world, "good", 2)
     await world.make("Restore", "back", restore_of({"backup": {"name": "good"}}, recoveryTarget={"to": "latest"}))
     world.env.ahead[0] += 20
-    await world.look("Restore", "back")
+    await world.reconcile("Restore", "back")
     (job,) = await world.jobs("verify")
     task = task_of(job).verify
     assert task is not None

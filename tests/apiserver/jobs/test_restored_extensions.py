@@ -18,16 +18,16 @@ from tests.apiserver.jobs.restores import restored, source
 @pytest.mark.parametrize("hold", [False, True])
 async def test_a_copy_of_a_deleted_cluster_with_pg_cron(world: World, hold: bool) -> None:
     await source(world)
-    file = (await world.look("Backup", "good"))["status"]["backupName"]
+    file = (await world.reconcile("Backup", "good"))["status"]["backupName"]
     await world.kube.delete("DatabaseCluster", world.namespace, "orders")
     target = {"cluster": "copy", "holdScheduledJobs": hold}
     await world.make("Restore", "back", {"source": {"backup": {"name": "good"}}, "target": target})
-    await world.look("Restore", "back")
+    await world.reconcile("Restore", "back")
     checked = backup_result(file, task="verify")
     shop = DatabaseResult(name="shop", owner="keeper", size=1, preloads=("pg_cron",))
     (job,) = await world.jobs("verify")
     await world.finish(job, replace(checked, backup=replace(checked.backup, databases=(shop,))))
-    await world.look("Restore", "back")
+    await world.reconcile("Restore", "back")
 
     copy = DatabaseCluster.model_validate(await world.kube.get("DatabaseCluster", world.namespace, "copy"))
     preload = await cluster_preload(copy, world.env)
@@ -37,9 +37,9 @@ async def test_a_copy_of_a_deleted_cluster_with_pg_cron(world: World, hold: bool
 
     await world.serve("copy", ready=1)
     await world.serve_authority("copy")
-    note = (await world.look("Restore", "back"))["status"]["scheduledJobs"]
+    note = (await world.reconcile("Restore", "back"))["status"]["scheduledJobs"]
     assert ("will run" in note, "are held" in note) == (not hold, hold)
     (job,) = await world.jobs("restore")
     await world.finish(job, restored(file))
-    conditions = (await world.look("Restore", "back"))["status"]["conditions"]
+    conditions = (await world.reconcile("Restore", "back"))["status"]["conditions"]
     assert note in next(c["message"] for c in conditions if c["type"] == "Complete")

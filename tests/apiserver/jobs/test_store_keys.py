@@ -31,10 +31,10 @@ async def two_stores(world: World) -> None:
 async def backed_up(world: World, name: str, store: str) -> tuple[Object, Object]:
     """A complete Backup, and its Job."""
     await world.make("Backup", name, {"cluster": "orders", "store": store})
-    started = await world.look("Backup", name)
+    started = await world.reconcile("Backup", name)
     job = next(j for j in await world.jobs("backup") if j["metadata"]["ownerReferences"][0]["name"] == name)
     await world.finish(job, backup_result(started["status"]["backupName"]))
-    return await world.look("Backup", name), job
+    return await world.reconcile("Backup", name), job
 
 
 async def cluster_of(world: World) -> Object:
@@ -61,7 +61,7 @@ async def test_jobs_mount_the_key_of_their_store_and_the_backup_records_it(world
     for backup, key in (("near-1", GENERATED_KEY), ("far-1", "far-key")):
         source = {"source": {"backup": {"name": backup}}, "target": {"cluster": f"from-{backup}"}}
         await world.make("Restore", f"of-{backup}", source)
-        await world.look("Restore", f"of-{backup}")
+        await world.reconcile("Restore", f"of-{backup}")
         jobs = [j for j in await world.jobs() if j["metadata"]["ownerReferences"][0]["name"] == f"of-{backup}"]
         assert [keys_of(j) for j in jobs] == [[key]]
 
@@ -89,7 +89,7 @@ async def test_lost_key_blocks_only_its_own_store(world: World) -> None:
     await backed_up(world, "far-1", "far")
     await world.kube.delete("Secret", world.namespace, "far-key")
     await world.make("Backup", "far-2", {"cluster": "orders", "store": "far"})
-    assert condition(await world.look("Backup", "far-2"), "Ready") == ("False", "MissingSecret")
+    assert condition(await world.reconcile("Backup", "far-2"), "Ready") == ("False", "MissingSecret")
     near, _ = await backed_up(world, "near-1", "near")
     assert near["status"]["phase"] == "Complete"
     cluster = await cluster_of(world)
@@ -107,7 +107,7 @@ async def test_changed_key_applies_only_to_later_backups(world: World) -> None:
     _, job = await backed_up(world, "far-2", "far")
     assert keys_of(job) == ["newer"]
     await world.make("Restore", "old", {"source": {"backup": {"name": "far-1"}}, "target": {"cluster": "copy"}})
-    await world.look("Restore", "old")
+    await world.reconcile("Restore", "old")
     (check,) = [j for j in await world.jobs() if j["metadata"]["ownerReferences"][0]["name"] == "old"]
     assert keys_of(check) == ["far-key"]
     await cluster_of(world)

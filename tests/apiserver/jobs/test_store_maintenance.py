@@ -30,10 +30,10 @@ async def archived(world: World, **archive: Any) -> Object:
 
 async def backed_up(world: World, name: str) -> Object:
     await world.make("Backup", name, {"cluster": "orders"})
-    backup = await world.look("Backup", name)
+    backup = await world.reconcile("Backup", name)
     job = next(j for j in await world.jobs("backup") if j["metadata"]["ownerReferences"][0]["name"] == name)
     await world.finish(job, backup_result(backup["status"]["backupName"]))
-    return await world.look("Backup", name)
+    return await world.reconcile("Backup", name)
 
 
 async def reconcile_store(world: World) -> tuple[Object, Object]:
@@ -259,13 +259,13 @@ async def test_controller_crash_before_any_write_yields_one_job_per_run(world: W
     await world.credentials()
     await world.cluster(stores=[STORE], backup={"stores": [STORE], "walArchive": {"store": "offsite"}})
     await world.make("Backup", "first", {"cluster": "orders"})
-    backup = await world.look("Backup", "first")
+    backup = await world.reconcile("Backup", "first")
     await world.finish((await world.jobs("backup"))[0], backup_result(backup["status"]["backupName"]))
     for number in itertools.count():
         world.kube.changes = 0
         world.kube.crash_before = number
         try:
-            await world.look("Backup", "first")
+            await world.reconcile("Backup", "first")
             await reconcile_store(world)
         except ControllerCrash:
             world.forget()

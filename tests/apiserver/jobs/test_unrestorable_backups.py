@@ -29,17 +29,17 @@ async def rollback_check(world: World, backup: str) -> str:
 async def test_a_failed_drill_counts_until_one_passes(world: World) -> None:
     _, backup, job = await start_drill(world, cluster={"objectives": {"rpo": "15m"}})
     await world.refuse(job, failure("drill", Reason.RESTORE_FAILED, "psql could not load it."))
-    await world.look("BackupSchedule", "hourly")
+    await world.reconcile("BackupSchedule", "hourly")
     assert await health(world) == ("False", "LastBackupUnrestorable")
     assert await health(world, "ObjectivesMet") == ("False", "DrillFailed")
     assert await rollback_check(world, backup["metadata"]["name"]) == "fail"
 
     request = {"metadata": {"annotations": {"matriarch.dev/drill": "again"}}}
     await world.kube.patch("BackupSchedule", world.namespace, "hourly", request)
-    await world.look("BackupSchedule", "hourly")
+    await world.reconcile("BackupSchedule", "hourly")
     (again,) = [j for j in await world.jobs("drill") if j["metadata"]["uid"] != job["metadata"]["uid"]]
     await world.finish(again, passed(backup))
-    await world.look("BackupSchedule", "hourly")
+    await world.reconcile("BackupSchedule", "hourly")
     assert await health(world) == ("True", "BackedUp")
     assert await rollback_check(world, backup["metadata"]["name"]) == "pass"
     assert await rollback_check(world, "deleted") == "warn"
@@ -54,7 +54,7 @@ async def test_a_failed_drill_withdraws_the_recovery_point_and_records_an_event(
     _, backup, job = await start_drill(world)
     assert await covered_until() == backup["status"]["startedAt"]
     await world.refuse(job, failure("drill", Reason.RESTORE_FAILED, "psql could not load it."))
-    await world.look("BackupSchedule", "hourly")
+    await world.reconcile("BackupSchedule", "hourly")
     assert await covered_until() is None
     (event,) = [e for e in await world.kube.list("Event", world.namespace) if e["reason"] == "HealthDegraded"]
     assert event["message"].startswith("BackupHealthy is False (LastBackupUnrestorable)")
@@ -65,11 +65,11 @@ async def test_retention_is_informed_of_an_unrestorable_backup_and_its_resource_
     (first,) = await world.jobs("retain")
     await world.finish(first, Result(ok=True, task="retain", reason=Reason.COMPLETED, message=""))
     await world.refuse(job, failure("drill", Reason.OBJECT_CORRUPT, "An object is damaged."))
-    await world.look("BackupSchedule", "hourly")
+    await world.reconcile("BackupSchedule", "hourly")
     await advance_clock_to(world, schedule["status"]["nextRun"])
-    schedule = await world.look("BackupSchedule", "hourly")
+    schedule = await world.reconcile("BackupSchedule", "hourly")
     await complete(world, schedule["status"]["active"][0])
-    await world.look("BackupSchedule", "hourly")
+    await world.reconcile("BackupSchedule", "hourly")
     assert (backup["status"]["id"],) in [task(j).retain.unrestorable for j in await world.jobs("retain")]
     assert await rollback_check(world, backup["metadata"]["name"]) == "fail"
 
@@ -79,11 +79,11 @@ async def test_a_failed_verification_outlives_its_restore(world: World, reason: 
     await source(world)
     spec = {"source": {"backup": {"name": "good"}}, "target": {"cluster": "copy"}}
     await world.make("Restore", "first", spec)
-    await world.look("Restore", "first")
+    await world.reconcile("Restore", "first")
     (job,) = await world.jobs("verify")
     await world.refuse(job, failure("verify", reason, "It cannot be read."))
-    await world.look("Restore", "first")
+    await world.reconcile("Restore", "first")
     await world.kube.delete("Restore", world.namespace, "first")
     assert (await health(world))[0] == healthy
     await world.make("Restore", "second", spec)
-    assert (await world.look("Restore", "second"))["status"]["step"] == "verify", "a user may still try it"
+    assert (await world.reconcile("Restore", "second"))["status"]["step"] == "verify", "a user may still try it"

@@ -51,10 +51,10 @@ async def test_sqlite_hibernates_after_its_queued_backup(world):
     await world.make("Backup", "last", {"cluster": "notes"})
     await world.kube.patch("DatabaseCluster", world.namespace, "notes", {"spec": {"hibernate": True}})
     assert "Backup last" in waits_for(await sqlite_world.reconcile(world))
-    backup = await world.look("Backup", "last")
+    backup = await world.reconcile("Backup", "last")
     assert condition(await sqlite_world.reconcile(world), "Ready") == ("False", "HibernationPending")
     await world.finish((await world.jobs("backup"))[0], backup_result(backup["status"]["backupName"]))
-    await world.look("Backup", "last")
+    await world.reconcile("Backup", "last")
     cluster = await sqlite_world.reconcile(world)
     assert (condition(cluster, "Ready"), waits_for(cluster)) == (("False", "Hibernating"), "")
 
@@ -64,9 +64,9 @@ async def test_a_backup_waits_for_a_migration_whose_own_backup_passes_it(world):
     await drive(world, "StoppingApplication")
     await world.make("Backup", "by-hand", {"cluster": "orders"})
     await drive(world, "Deploying")
-    assert "Migration shop" in waits_for(await world.look("Backup", "by-hand"))
+    assert "Migration shop" in waits_for(await world.reconcile("Backup", "by-hand"))
     await drive(world, "UpToDate", result(0))
-    assert (await world.look("Backup", "by-hand"))["status"]["phase"] == "Running"
+    assert (await world.reconcile("Backup", "by-hand"))["status"]["phase"] == "Running"
 
 
 async def test_a_restore_waits_for_a_deploy_until_that_is_stuck(world):
@@ -74,19 +74,19 @@ async def test_a_restore_waits_for_a_deploy_until_that_is_stuck(world):
     backup, _ = await start_backup(world, "good")
     report = backup_result(backup["status"]["backupName"], task="verify")
     await drive(world, "Deploying")
-    await world.look("Migration", "shop")
+    await world.reconcile("Migration", "shop")
     spec = {"source": {"backup": {"name": "good"}}, "target": {"cluster": "orders"}, "inPlace": {"confirm": "orders"}}
     await world.make("Restore", "back", spec)
-    assert "Migration shop" in waits_for(await world.look("Restore", "back"))
+    assert "Migration shop" in waits_for(await world.reconcile("Restore", "back"))
 
     world.env.ahead[0] += 301
-    assert (await world.look("Restore", "back"))["status"]["step"] == "verify"
-    assert condition(await world.look("Migration", "shop"), "Ready") == ("False", "Deploying")
+    assert (await world.reconcile("Restore", "back"))["status"]["step"] == "verify"
+    assert condition(await world.reconcile("Migration", "shop"), "Ready") == ("False", "Deploying")
     (job,) = await world.jobs("verify")
     await world.finish(job, report)
-    await world.look("Restore", "back")
+    await world.reconcile("Restore", "back")
     await reconcile(world, "Migration", "shop")
-    assert condition(await world.look("Migration", "shop"), "Stalled") == ("True", "DatabaseRestored")
+    assert condition(await world.reconcile("Migration", "shop"), "Stalled") == ("True", "DatabaseRestored")
     assert not [job for job in await world.jobs() if "deploy" in job["metadata"]["name"]]
 
 

@@ -47,7 +47,7 @@ async def test_a_failure_sets_the_metric_and_waits_for_a_retry(world):
     assert condition(failed, "Stalled") == ("True", "LockTimeout")
     gauges = METRICS.migrations[world.namespace, "orders", "shop"]
     assert gauges == {"matriarch_migration_failed": 1, "matriarch_migration_pending": 1}
-    assert (await world.look("Migration", "shop"))["status"] == failed["status"]
+    assert (await world.reconcile("Migration", "shop"))["status"] == failed["status"]
 
     await world.kube.patch(
         "Migration", world.namespace, "shop", {"metadata": {"annotations": {"matriarch.dev/retry": "1"}}}
@@ -70,7 +70,7 @@ async def test_a_second_migration_waits_for_the_first(world):
     await start(world, backup={"enabled": False})
     await drive(world, "Deploying")
     await world.make("Migration", "another", IMAGE)
-    assert condition(await world.look("Migration", "another"), "Ready") == ("False", "AnotherMigration")
+    assert condition(await world.reconcile("Migration", "another"), "Ready") == ("False", "AnotherMigration")
 
 
 async def test_the_users_command_gets_its_secrets_only_for_the_deploy_and_runs_once(world):
@@ -100,12 +100,12 @@ async def test_a_migration_waits_for_the_extensions_of_its_database(world, datab
         await world.make("Database", name, {"cluster": "orders", "extensions": [{"name": "vector", "version": "0.8"}]})
     await drive(world, "WaitingForExtensions")
     await install("0.7")
-    assert condition(await world.look("Migration", "shop"), "Ready") == ("False", "WaitingForExtensions")
+    assert condition(await world.reconcile("Migration", "shop"), "Ready") == ("False", "WaitingForExtensions")
     assert not [job for job in await world.jobs() if "deploy" in job["metadata"]["name"]]
     await install("0.8")
     await drive(world, "UpToDate", result(0))
     await install("0.7")
-    assert condition(await world.look("Migration", "shop"), "Ready") == ("True", "UpToDate")
+    assert condition(await world.reconcile("Migration", "shop"), "Ready") == ("True", "UpToDate")
 
 
 async def test_a_migration_waits_for_a_stalled_database_only_until_its_restart(world):
@@ -141,7 +141,7 @@ async def test_the_users_command_has_a_login_only_during_the_deploy(world, monke
     metadata = {"name": "orders-app", "namespace": world.namespace}
     await world.kube.create({"kind": "Secret", "metadata": metadata, "stringData": {"username": "app"}})
     await drive(world, "Deploying")
-    await world.look("Migration", "shop")
+    await world.reconcile("Migration", "shop")
 
     (job,) = (job for job in await world.jobs() if "deploy" in job["metadata"]["name"])
     name = job["metadata"]["name"]

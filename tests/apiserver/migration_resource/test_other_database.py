@@ -32,17 +32,17 @@ async def test_the_jobs_and_the_restore_concern_only_the_named_database(world, c
     await drive(world, "WaitingForDatabase")
     await declare(world)
     await drive(world, "Deploying")
-    secret = (await world.look("Migration", "shop"))["status"]["job"]
+    secret = (await world.reconcile("Migration", "shop"))["status"]["job"]
     assert pki.text(await world.kube.get("Secret", world.namespace, secret), "uri").endswith("/pr_7")
     await world.make("Migration", "main", IMAGE)
-    assert condition(await world.look("Migration", "main"), "Ready") == ("False", "AnotherMigration")
+    assert condition(await world.reconcile("Migration", "main"), "Ready") == ("False", "AnotherMigration")
 
     await drive(world, "Restoring", result(1, "CommandFailed"))
-    await world.look("Migration", "shop")
+    await world.reconcile("Migration", "shop")
 
     (restore,) = await world.kube.list("Restore", world.namespace)
     assert restore["spec"]["database"] == "pr_7"
-    assert condition(await world.look("Migration", "main"), "Waiting") is not None
+    assert condition(await world.reconcile("Migration", "main"), "Waiting") is not None
     (job,) = await world.jobs("rehearse")
     assert (task(job).rehearse.database, task(job).rehearse.role) == ("pr_7", "author")
     assert "orders-app" not in str(await world.jobs())
@@ -72,4 +72,4 @@ async def test_sqlite_has_no_other_database(world):
     await world.make("DatabaseCluster", "orders", {"engine": "sqlite", "storage": {"size": "1Gi"}})
     await world.serve("orders")
     await world.make("Migration", "shop", IMAGE | {"database": "app", "backup": {"enabled": False}})
-    assert condition(await world.look("Migration", "shop"), "Stalled") == ("True", "UnsupportedByEngine")
+    assert condition(await world.reconcile("Migration", "shop"), "Stalled") == ("True", "UnsupportedByEngine")

@@ -39,7 +39,7 @@ async def test_retention_keeps_the_backup_of_a_failed_deploy(world):
     await hourly(world, retention={"days": 1, "storeDays": 1})
     (scheduled,) = await world.kube.list("Backup", world.namespace)
     await complete(world, scheduled["metadata"]["name"])
-    await world.look("BackupSchedule", "hourly")
+    await world.reconcile("BackupSchedule", "hourly")
 
     (job,) = await world.jobs("retain")
     assert task(job).retain.pinned == (status["backup"],)
@@ -48,6 +48,6 @@ async def test_retention_keeps_the_backup_of_a_failed_deploy(world):
 async def test_sqlite_is_refused_before_a_run_starts(world):
     await world.make("DatabaseCluster", "orders", {"engine": "sqlite", "storage": {"size": "1Gi"}})
     await world.make("Migration", "shop", IMAGE | PHYSICAL)
-    found = await world.look("Migration", "shop")
+    found = await world.reconcile("Migration", "shop")
     assert condition(found, "Stalled") == ("True", "UnsupportedByEngine")
     assert "run" not in found["status"]

@@ -24,19 +24,19 @@ async def notes(world: World) -> None:
 
 async def complete(world: World, name: str) -> Object:
     """Finish the Job of a Backup that has begun, and return the Backup."""
-    backup = await world.look("Backup", name)
+    backup = await world.reconcile("Backup", name)
     await world.finish(await get(world, "Job", backup["status"]["job"]), backup_result(backup["status"]["backupName"]))
-    return await world.look("Backup", name)
+    return await world.reconcile("Backup", name)
 
 
 async def restore(world: World, source: Object, target: str = "notes", **spec: object) -> Object:
     await world.make("Restore", "undo", {"source": source, "target": {"cluster": target}, **spec})
-    return await world.look("Restore", "undo")
+    return await world.reconcile("Restore", "undo")
 
 
 async def verified(world: World, file: str) -> Object:
     await world.finish((await world.jobs("verify"))[0], backup_result(file, task="verify"))
-    return await world.look("Restore", "undo")
+    return await world.reconcile("Restore", "undo")
 
 
 def claims(job: Object) -> list[str]:
@@ -69,9 +69,9 @@ async def test_recovery_point_is_the_start_of_the_newest_backup(world: World, ku
 @pytest.mark.parametrize("option", [{"method": "physical"}, {"format": "directory"}], ids=str)
 async def test_postgresqls_backup_options_are_refused(world: World, option: Object) -> None:
     await world.make("Backup", "by-hand", {"cluster": "notes", **option})
-    assert condition(await world.look("Backup", "by-hand"), "Failed") == ("True", "UnsupportedByEngine")
+    assert condition(await world.reconcile("Backup", "by-hand"), "Failed") == ("True", "UnsupportedByEngine")
     await world.make("BackupSchedule", "nightly", {"cluster": "notes", "cron": "0 2 * * *", **option})
-    assert condition(await world.look("BackupSchedule", "nightly"), "Stalled") == ("True", "InvalidSchedule")
+    assert condition(await world.reconcile("BackupSchedule", "nightly"), "Stalled") == ("True", "InvalidSchedule")
     assert await world.jobs() == []
 
 
@@ -82,12 +82,12 @@ async def test_the_safety_backup_waits_until_no_pod_mounts_the_volume(world: Wor
     assert await world.kube.list("Backup", world.namespace) == []
 
     await world.kube.delete("Pod", world.namespace, "application")
-    await complete(world, (await world.look("Restore", "undo"))["status"]["safetyBackup"])
-    await world.look("Restore", "undo")
+    await complete(world, (await world.reconcile("Restore", "undo"))["status"]["safetyBackup"])
+    await world.reconcile("Restore", "undo")
     (job,) = await world.jobs("restore")
     assert claims(job) == ["notes-1"]
     await world.finish(job, RESTORED)
-    assert condition(await world.look("Restore", "undo"), "Complete") == ("True", "Complete")
+    assert condition(await world.reconcile("Restore", "undo"), "Complete") == ("True", "Complete")
     assert "ttlSecondsAfterFinished" in (await world.jobs("restore"))[0]["spec"]
 
 
@@ -99,9 +99,9 @@ async def test_a_new_cluster_from_a_store_gets_its_secret_after_its_data(world: 
     assert condition(await reconcile(world, "copy"), "Ready") == ("False", "Restoring")
     assert await world.kube.get("Secret", world.namespace, "copy-app") is None
 
-    await world.look("Restore", "undo")
+    await world.reconcile("Restore", "undo")
     await world.finish((await world.jobs("restore"))[0], RESTORED)
-    await world.look("Restore", "undo")
+    await world.reconcile("Restore", "undo")
     assert condition(await reconcile(world, "copy"), "Ready") == ("True", "AllInstancesReady")
     assert await world.kube.get("Secret", world.namespace, "copy-app") is not None
 

@@ -26,12 +26,12 @@ async def prepare(world: World, **spec: object) -> None:
 
 async def start(world: World, name: str, spec: Object, backup: str = "base") -> Object:
     await world.make("Restore", name, {"source": {"backup": {"name": backup}}, "target": {"cluster": "orders"}, **spec})
-    return await world.look("Restore", name)
+    return await world.reconcile("Restore", name)
 
 
 async def finish(world: World, name: str, purpose: str, result: Result) -> Object:
     await world.finish((await world.jobs(purpose))[0], result)
-    return await world.look("Restore", name)
+    return await world.reconcile("Restore", name)
 
 
 @pytest.mark.parametrize(
@@ -69,7 +69,7 @@ async def test_an_undo_holds_retention_and_yields_to_a_restore_in_place(world: W
     assert (await gather(world.namespace, "orders", world.env)).choosing == "undo"
 
     assert (await start(world, "whole", {"inPlace": {"confirm": "orders"}}))["status"]["phase"] == "Running"
-    assert condition(await world.look("Restore", "undo"), "Failed") == ("True", "AnotherRestore")
+    assert condition(await world.reconcile("Restore", "undo"), "Failed") == ("True", "AnotherRestore")
 
 
 async def test_an_undo_without_confirmation_only_reads(world: World) -> None:
@@ -132,5 +132,5 @@ async def test_the_job_loads_only_the_selected_database(world: World) -> None:
     await finish(world, "one", "verify", checked(LOGICAL))
     await world.serve("copy")
     await world.serve_authority("copy")
-    await world.look("Restore", "one")
+    await world.reconcile("Restore", "one")
     assert task((await world.jobs("restore"))[0]).restore.databases == ("shop",)

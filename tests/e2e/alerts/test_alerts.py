@@ -57,10 +57,10 @@ class Watched:
 
 
 @pytest.fixture(scope="module")
-def shop(ground, kubectl, operator):
+def shop(kube_cluster, kubectl, operator):
     """Two instances with a pooler and a store, and beside them a SQLite cluster."""
     namespace = own_namespace(kubectl, f"alerts-{uuid.uuid4().hex[:6]}", empty=True)
-    server = ground.s3()
+    server = kube_cluster.s3()
     server.make_bucket(BUCKET)
     keys = {"ACCESS_KEY_ID": server.access_key, "SECRET_ACCESS_KEY": server.secret_key}
     secret = {"apiVersion": "v1", "kind": "Secret", "metadata": {"name": "s3"}, "stringData": keys}

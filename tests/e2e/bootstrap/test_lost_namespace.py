@@ -12,7 +12,7 @@ import pytest
 
 from dev.clients.kubectl import Kubectl, holds, wait
 from dev.clients.product import Cluster, cluster_manifest, one_shot, resource, s3_store
-from dev.clusters.cluster import Ground
+from dev.clusters.cluster import KubeCluster
 from tests.e2e.bootstrap.lost_namespace import TIMEOUT, core_object, lose_namespace, new_key
 from tests.e2e.inside import wait_archived, wait_condition
 
@@ -76,10 +76,10 @@ def check_application(shop: Cluster, method: str, rows: list[int]) -> None:
     assert shop.database().rows("SELECT jobname FROM cron.job") == [("nightly",)]
 
 
-def test_the_same_manifests_bring_the_data_back(ground: Ground, shop: Cluster) -> None:
+def test_the_same_manifests_bring_the_data_back(kube_cluster: KubeCluster, shop: Cluster) -> None:
     kubectl = shop.kubectl
     namespace = shop.namespace
-    server = ground.s3()
+    server = kube_cluster.s3()
     key = new_key()
     server.make_bucket(BUCKET)
     store = s3_store("offsite", BUCKET, server.endpoint, "s3", uuid.uuid4().hex[:8])

@@ -48,12 +48,12 @@ def kill_primary(bank, name):
         wait(f"{name} after the kill", responds, timeout=TIMEOUT)
 
 
-def test_transfers_keep_their_sum(ground, kubectl, namespace):
+def test_transfers_keep_their_sum(kube_cluster, kubectl, namespace):
     image = images.archived(os.environ[IMAGE_VARIABLE])
     images.export(image)
     bank = Cluster(kubectl, namespace, "bank")
     replication = {"mode": "sharded", "sharded": {"buckets": 6, "tables": TABLES}}
-    bank.apply(instances=INSTANCES, image=ground.load(image), replication=replication, deletionPolicy="Delete")
+    bank.apply(instances=INSTANCES, image=kube_cluster.load(image), replication=replication, deletionPolicy="Delete")
     wait_for_shards(bank, [0, 0])
     assert bank.status()["topology"]["engine"] == "citus"
     files = {"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "files"}, "data": {"1_init.sql": SCHEMA}}

@@ -53,9 +53,9 @@ def wait_for_order(cluster: Cluster, service: str, ca: str | None) -> None:
 
 
 def test_own_certificate_rules_and_locale_with_backups_and_a_failover(
-    ground: dev_cluster.Ground, kubectl: Kubectl, namespace: str, operator: Operator
+    kube_cluster: dev_cluster.KubeCluster, kubectl: Kubectl, namespace: str, operator: Operator
 ) -> None:
-    server = ground.s3()
+    server = kube_cluster.s3()
     ca = company_ca()
     server.make_bucket(BUCKET)
     keys = {"ACCESS_KEY_ID": server.access_key, "SECRET_ACCESS_KEY": server.secret_key}

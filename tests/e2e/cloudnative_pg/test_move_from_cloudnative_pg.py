@@ -49,10 +49,10 @@ def new(kubectl, namespace):
 
 
 @pytest.fixture
-def old(ground, kubectl, namespace):
-    with installed(ground, Path(MANIFEST), IMAGE, replicas=1):
+def old(kube_cluster, kubectl, namespace):
+    with installed(kube_cluster, Path(MANIFEST), IMAGE, replicas=1):
         cluster = CloudNativePG(kubectl, namespace, "pg")
-        cluster.create(ground.load_postgres("17"), SMALL)
+        cluster.create(kube_cluster.load_postgres("17"), SMALL)
         yield cluster
 
 

@@ -33,14 +33,14 @@ def run_job(kubectl, namespace, name):
     return holds(job, "Complete"), kubectl.run("logs", f"job/{name}", "-n", namespace)
 
 
-def test_the_sample_fills_and_refreshes_a_scrubbed_copy(ground, kubectl, namespace):
+def test_the_sample_fills_and_refreshes_a_scrubbed_copy(kube_cluster, kubectl, namespace):
     orders = Cluster(kubectl, namespace, "orders")
     staging = Cluster(kubectl, namespace, "staging")
     for cluster in (orders, staging):
         cluster.apply(instances=1, deletionPolicy="Delete")
     script, cron_job = yaml.safe_load_all((PROJECT / "manifests/samples/staging-refresh.yaml").read_text())
     (container,) = cron_job["spec"]["jobTemplate"]["spec"]["template"]["spec"]["containers"]
-    container["image"] = ground.load(images.build(images.command_recipe("17")))
+    container["image"] = kube_cluster.load(images.build(images.command_recipe("17")))
     cron_job["spec"]["suspend"] = True  # The test may run at the scheduled time.
     for manifest in (script, cron_job):
         kubectl.apply(manifest, namespace=namespace)

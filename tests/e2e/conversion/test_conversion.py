@@ -28,8 +28,8 @@ NEEDS_CITUS = pytest.mark.skipif(not os.environ.get(IMAGE_VARIABLE), reason=f"{I
 
 
 @pytest.fixture
-def source(ground, kubectl, namespace):
-    server = ground.s3()
+def source(kube_cluster, kubectl, namespace):
+    server = kube_cluster.s3()
     server.make_bucket(BUCKET)
     keys = {"ACCESS_KEY_ID": server.access_key, "SECRET_ACCESS_KEY": server.secret_key}
     secret = {"apiVersion": "v1", "kind": "Secret", "metadata": {"name": "s3"}, "stringData": keys}
@@ -143,13 +143,13 @@ def test_wagtail_works_through_one_url_before_and_after_its_home_moves(source, t
 
 
 @pytest.mark.parametrize("engine", ["fdw", pytest.param("citus", marks=NEEDS_CITUS)])
-def test_a_logical_backup_is_sharded_by_its_foreign_keys(source, ground, engine):
+def test_a_logical_backup_is_sharded_by_its_foreign_keys(source, kube_cluster, engine):
     source.database().execute(SHOP)
     options = ["--mode", "sharded", "--engine", engine, "--shards", "2", "--buckets", "4"]
     if engine == "citus":
         image = images.archived(os.environ[IMAGE_VARIABLE])
         images.export(image)
-        options += ["--image", ground.load(image)]
+        options += ["--image", kube_cluster.load(image)]
     new = convert(source, "logical", *options)
     assert [member.get("buckets") for member in new.status()["topology"]["members"]] == [None, 2, 2]
     assert new.database().rows(ORDERS) == source.database().rows(ORDERS)

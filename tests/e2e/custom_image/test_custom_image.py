@@ -9,7 +9,7 @@ import pytest
 
 from dev.clients.kubectl import Kubectl, holds, wait
 from dev.clients.product import Cluster, Database, one_shot, resource, s3_store
-from dev.clusters.cluster import Ground
+from dev.clusters.cluster import KubeCluster
 from dev.containers import images
 from dev.host import PROJECT
 
@@ -31,10 +31,10 @@ PLACES = """
 
 
 @pytest.fixture
-def postgis_image(ground: Ground) -> str:
+def postgis_image(kube_cluster: KubeCluster) -> str:
     with pytest.MonkeyPatch.context() as patch:
         patch.setenv("MATRIARCH_PACKAGES", "postgresql-17-postgis-3")
-        return ground.load(images.build(images.RECIPES["postgres"]))
+        return kube_cluster.load(images.build(images.RECIPES["postgres"]))
 
 
 def maps(cluster: Cluster) -> Database:
@@ -50,9 +50,9 @@ def check_places(cluster: Cluster, *expected: str) -> None:
 
 
 def test_postgis_survives_a_failover_and_restores(
-    ground: Ground, kubectl: Kubectl, namespace: str, postgis_image: str
+    kube_cluster: KubeCluster, kubectl: Kubectl, namespace: str, postgis_image: str
 ) -> None:
-    server = ground.s3()
+    server = kube_cluster.s3()
     server.make_bucket(BUCKET)
     keys = {"ACCESS_KEY_ID": server.access_key, "SECRET_ACCESS_KEY": server.secret_key}
     secret = {"apiVersion": "v1", "kind": "Secret", "metadata": {"name": "s3"}, "stringData": keys}

@@ -25,7 +25,7 @@ USES_LIBRARY = "SELECT count(*) FROM public.items WHERE NOT EXISTS (SELECT FROM 
 
 
 @pytest.fixture
-def image(ground, tmp_path):
+def image(kube_cluster, tmp_path):
     """Add the files of Debian's package to the default image, as users do with an extension's own release."""
     (package,) = debian.download(["postgresql-17-squeeze"], tmp_path, suite="trixie")
     context = tmp_path / "context"
@@ -40,12 +40,12 @@ def image(ground, tmp_path):
         run(engine, "save", "--output", custom.archive, custom.name, timeout=600)
     else:
         run(engine, "push", custom.name, f"docker-archive:{custom.archive}:{custom.name}", timeout=600)
-    yield ground.load(custom)
+    yield kube_cluster.load(custom)
     custom.archive.unlink()
     run(engine, "rmi", custom.name)
 
 
-def test_library_and_passwords_work_through_restores_and_a_drill(ground, kubectl, namespace, image):
+def test_library_and_passwords_work_through_restores_and_a_drill(kube_cluster, kubectl, namespace, image):
     def provide(name, **data):
         secret = {"apiVersion": "v1", "kind": "Secret", "metadata": {"name": name}, "stringData": data}
         kubectl.apply(secret, namespace=namespace)
@@ -65,7 +65,7 @@ def test_library_and_passwords_work_through_restores_and_a_drill(ground, kubectl
         except asyncpg.InvalidPasswordError:
             return None
 
-    server = ground.s3()
+    server = kube_cluster.s3()
     server.make_bucket(BUCKET)
     provide("s3", ACCESS_KEY_ID=server.access_key, SECRET_ACCESS_KEY=server.secret_key)
     provide("shop-app", username="app", password="first\n")

@@ -14,7 +14,7 @@ import pytest
 
 from dev.clients.kubectl import Kubectl, Object, wait
 from dev.clients.product import Cluster, one_shot, resource, s3_store
-from dev.clusters.cluster import Ground
+from dev.clusters.cluster import KubeCluster
 from matriarch.common.architecture import node_architecture
 from tests.e2e.fixtures import Operator
 from tests.e2e.inside import Inside, events, wait_archived, wait_condition
@@ -33,9 +33,9 @@ class Proxy:
 
 
 @pytest.fixture
-def proxy(ground: Ground) -> Iterator[Proxy]:
+def proxy(kube_cluster: KubeCluster) -> Iterator[Proxy]:
     """An HTTP proxy that records every request, and forwards only those for `STORE_HOST` to the test's S3 server."""
-    store = urlsplit(ground.s3().endpoint)
+    store = urlsplit(kube_cluster.s3().endpoint)
     seen = Proxy()
 
     class Handler(BaseHTTPRequestHandler):
@@ -75,10 +75,10 @@ def core(kind: str, name: str, **fields: object) -> Object:
 
 
 def test_a_customized_cluster_is_backed_up_hibernates_and_wakes(
-    ground: Ground, kubectl: Kubectl, namespace: str, operator: Operator, proxy: Proxy
+    kube_cluster: KubeCluster, kubectl: Kubectl, namespace: str, operator: Operator, proxy: Proxy
 ) -> None:
-    server = ground.s3()
-    image = ground.load_images()["postgres"]
+    server = kube_cluster.s3()
+    image = kube_cluster.load_images()["postgres"]
     server.make_bucket(BUCKET)
     keys = {"ACCESS_KEY_ID": server.access_key, "SECRET_ACCESS_KEY": server.secret_key, "proxy": proxy.url}
     kubectl.apply(

@@ -71,8 +71,8 @@ def check_all(cluster, writes):
     assert len(people) == writes + 1
 
 
-def test_the_samples_survive_a_failover_and_a_physical_restore(ground, kubectl, namespace):
-    server = ground.s3()
+def test_the_samples_survive_a_failover_and_a_physical_restore(kube_cluster, kubectl, namespace):
+    server = kube_cluster.s3()
     server.make_bucket(BUCKET)
     keys = {"ACCESS_KEY_ID": server.access_key, "SECRET_ACCESS_KEY": server.secret_key}
     secret = {"apiVersion": "v1", "kind": "Secret", "metadata": {"name": "s3"}, "stringData": keys}

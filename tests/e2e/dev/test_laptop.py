@@ -14,7 +14,7 @@ from dev.clients import dashboard
 from dev.clients.kubectl import Kubectl, holds, wait
 from dev.clients.product import Cluster
 from dev.clusters import install
-from dev.clusters.cluster import Ground, Nodes
+from dev.clusters.cluster import KubeCluster, Nodes
 from dev.containers import images
 from dev.demo import NAMESPACE, s3_servers
 from dev.host import run
@@ -23,9 +23,9 @@ from tests.e2e.laptop import DOCKER, KIND, Laptop, laptop_for
 
 
 @pytest.fixture
-def laptop(ground: Ground, nodes: Nodes) -> Iterator[Laptop]:
-    ground.load_images()
-    ground.load(s3_servers.VERSITYGW.local_image())  # A real cluster would pull it.
+def laptop(kube_cluster: KubeCluster, nodes: Nodes) -> Iterator[Laptop]:
+    kube_cluster.load_images()
+    kube_cluster.load(s3_servers.VERSITYGW.local_image())  # A real cluster would pull it.
     with laptop_for(nodes.cluster) as laptop:
         yield laptop
 
@@ -79,7 +79,7 @@ def test_the_demo_runs_with_api_access_alone(laptop: Laptop, kubectl: Kubectl) -
 
 
 def test_the_quickstart_on_kind_needs_only_docker_kind_kubectl_and_helm(
-    laptop: Laptop, ground: Ground, nodes: Nodes, kubectl: Kubectl
+    laptop: Laptop, kube_cluster: KubeCluster, nodes: Nodes, kubectl: Kubectl
 ) -> None:
     laptop.add_program("docker", DOCKER)
     laptop.add_program("kind", KIND)
@@ -88,7 +88,7 @@ def test_the_quickstart_on_kind_needs_only_docker_kind_kubectl_and_helm(
         name: f"localhost/matriarch/{name}:{images.image_tag(recipe, images.REGISTRY_BASE)}"
         for name, recipe in images.RECIPES.items()
     }
-    for name, loaded in ground.load_images().items():
+    for name, loaded in kube_cluster.load_images().items():
         for node in nodes.cluster.nodes:
             run("ctr", "-a", node.containerd, "-n", "k8s.io", "images", "tag", "--force", loaded, names[name])
 

@@ -19,21 +19,21 @@ if TYPE_CHECKING:
     from pathlib import Path
 
     from dev.clients.kubectl import Kubectl, Object
-    from dev.clusters.cluster import Ground, Nodes
+    from dev.clusters.cluster import KubeCluster, Nodes
 
 MIB = 2**20
 SERVER = "import http.server as h; h.ThreadingHTTPServer(('', 8000), h.SimpleHTTPRequestHandler).serve_forever()"
 
 
 @pytest.fixture(scope="module")
-def image(ground: Ground) -> str:
-    return ground.load_images()["postgres"]
+def image(kube_cluster: KubeCluster) -> str:
+    return kube_cluster.load_images()["postgres"]
 
 
 @pytest.fixture
 def plain_namespace(kubectl: Kubectl) -> Iterator[str]:
     """A fresh namespace. Unlike `namespace`, this fixture does not install the operator."""
-    name = f"ground-{uuid.uuid4().hex[:6]}"
+    name = f"local-{uuid.uuid4().hex[:6]}"
     labels = {"pod-security.kubernetes.io/enforce": "restricted"}
     kubectl.apply({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": name, "labels": labels}})
     # Pods are rejected until the controller manager has created the default ServiceAccount.
@@ -249,10 +249,10 @@ def test_the_api_server_stops_and_comes_back(kubectl: Kubectl, nodes: Nodes) -> 
 
 
 def test_pods_and_the_machine_reach_the_same_s3_server(
-    kubectl: Kubectl, plain_namespace: str, image: str, ground: Ground, tmp_path: Path
+    kubectl: Kubectl, plain_namespace: str, image: str, kube_cluster: KubeCluster, tmp_path: Path
 ) -> None:
-    server = ground.s3()
-    assert ground.s3() == server
+    server = kube_cluster.s3()
+    assert kube_cluster.s3() == server
     bucket = f"b-{uuid.uuid4().hex[:8]}"
     server.make_bucket(bucket)
     kubectl.apply(_pod("a", image, "node1"), namespace=plain_namespace)

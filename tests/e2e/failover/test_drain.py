@@ -10,7 +10,7 @@ from bench.common.load import Load
 from dev.clients.kubectl import Kubectl, wait
 from dev.clients.product import Cluster
 
-pytestmark = pytest.mark.usefixtures("lawful")
+pytestmark = pytest.mark.usefixtures("protocol_check")
 
 
 def test_draining_the_primary_node_under_load_loses_no_write(

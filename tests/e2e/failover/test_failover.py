@@ -14,7 +14,7 @@ from bench.stability.trial import run_trial
 from dev.clients.product import Cluster
 from dev.clusters.cluster import Nodes
 
-pytestmark = pytest.mark.usefixtures("lawful")
+pytestmark = pytest.mark.usefixtures("protocol_check")
 
 
 @pytest.fixture

@@ -13,7 +13,7 @@ import pytest
 from bench.availability.faults import FAULTS, Nodes, Victim
 from dev.clients.kubectl import wait
 from dev.clients.product import Cluster
-from dev.clusters.cluster import Ground
+from dev.clusters.cluster import KubeCluster
 from matriarch.decide.ha.lease_codec import from_manifest
 from matriarch.postgres.lsn import parse_lsn
 from tests.e2e.inside import Inside
@@ -38,11 +38,13 @@ def mirror(source: Path, target: Path) -> None:
             copy.unlink()
 
 
-def test_primary_on_an_old_snapshot_is_replaced(ground: Ground, nodes: Nodes, orders: Cluster, tmp_path: Path) -> None:
-    assert ground.nodes is not None
+def test_primary_on_an_old_snapshot_is_replaced(
+    kube_cluster: KubeCluster, nodes: Nodes, orders: Cluster, tmp_path: Path
+) -> None:
+    assert kube_cluster.nodes is not None
     old = orders.primary
     claim = orders.kubectl.need("persistentvolumeclaim", old, orders.namespace)
-    (mount,) = (ground.nodes.cluster.folder / "volumes").glob(f"*/{claim['spec']['volumeName']}/mount")
+    (mount,) = (kube_cluster.nodes.cluster.folder / "volumes").glob(f"*/{claim['spec']['volumeName']}/mount")
     database = orders.database()
     database.execute("CREATE TABLE late (i int)")
 

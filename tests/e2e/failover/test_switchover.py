@@ -12,7 +12,7 @@ from dev.clients.product import Cluster
 from tests.e2e.operations import pick_replica
 
 ANNOTATION = "matriarch.dev/switchover"
-pytestmark = pytest.mark.usefixtures("lawful")
+pytestmark = pytest.mark.usefixtures("protocol_check")
 
 
 @pytest.mark.core

@@ -42,7 +42,7 @@ DASHBOARDS = PROJECT / "manifests/monitoring/grafana"
 
 
 @pytest.fixture(scope="session")
-def ground():
+def kube_cluster():
     """A Kubernetes with one node and no operator, which Flux installs."""
     try:
         yield cluster.up(NAME, nodes=1)
@@ -52,11 +52,11 @@ def ground():
 
 
 @pytest.fixture
-def flux(ground, kubectl):
+def flux(kube_cluster, kubectl):
     for name in IMAGES:
         image = images.archived(name)
         images.export(image)
-        ground.load(image)
+        kube_cluster.load(image)
     kubectl.run("apply", "--server-side", "-f", MANIFESTS)
     kubectl.run("wait", "--for=condition=Established", "crd", "--all")
 

@@ -22,9 +22,9 @@ TIMEOUT = 300.0  # seconds for each Backup and Restore, on a busy machine
 
 
 def test_backups_of_both_kinds_the_archive_and_a_restore_to_the_latest(
-    ground: dev_cluster.Ground, kubectl: Kubectl, namespace: str, operator: Operator
+    kube_cluster: dev_cluster.KubeCluster, kubectl: Kubectl, namespace: str, operator: Operator
 ) -> None:
-    server = ground.gcs()
+    server = kube_cluster.gcs()
     server.make_bucket(BUCKET)
     store = {"name": "google", "gcs": {"bucket": BUCKET, "endpoint": server.endpoint, "prefix": uuid.uuid4().hex[:8]}}
     settings = {"stores": [store], "walArchive": {"store": "google"}}

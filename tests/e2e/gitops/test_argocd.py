@@ -67,9 +67,9 @@ class GitOps:
 
 
 def test_a_cluster_syncs_without_drift_and_keeps_its_data_when_pruned(
-    ground, nodes, kubectl, namespace, artifacts, tmp_path
+    kube_cluster, nodes, kubectl, namespace, artifacts, tmp_path
 ):
-    server = ground.s3()
+    server = kube_cluster.s3()
     server.make_bucket(BUCKET)
     keys = {"ACCESS_KEY_ID": server.access_key, "SECRET_ACCESS_KEY": server.secret_key}
     secret = {"apiVersion": "v1", "kind": "Secret", "metadata": {"name": "s3"}, "stringData": keys}

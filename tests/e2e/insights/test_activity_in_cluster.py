@@ -24,13 +24,15 @@ async def sleep_until_cancelled(connection):
     return True
 
 
-def test_statements_are_listed_reported_and_cancelled_on_every_instance(orders, ground):
+def test_statements_are_listed_reported_and_cancelled_on_every_instance(orders, kube_cluster):
     orders.wait_ready()
     primary = orders.database()
     replica_uri = primary.uri.replace(f"{orders.name}-rw", f"{orders.name}-ro")
     replica = Database(replica_uri, orders.kubectl.resolve(replica_uri))
     viewer, editor = (dashboard.create_token(orders, role, f"activity-{role}") for role in ("view", "edit"))
-    command = partial(document, "activity", orders.name, "-n", orders.namespace, KUBECONFIG=str(ground.kubeconfig))
+    command = partial(
+        document, "activity", orders.name, "-n", orders.namespace, KUBECONFIG=str(kube_cluster.kubeconfig)
+    )
 
     def sleeping(activity):
         found = [each for each in (activity or {}).get("statements", ()) if each["waitEvent"] == "Timeout:PgSleep"]

@@ -174,8 +174,8 @@ def test_bulk_insert_leaves_space_for_reads_and_drop(kubectl: Kubectl, namespace
     database.execute("INSERT INTO kept VALUES (2)")
 
 
-def test_autovacuum_after_a_refused_insert_leaves_space_for_reads_and_drop(kubectl, namespace, ground):
-    server = ground.s3()
+def test_autovacuum_after_a_refused_insert_leaves_space_for_reads_and_drop(kubectl, namespace, kube_cluster):
+    server = kube_cluster.s3()
     server.make_bucket("full-volume")
     access = {"ACCESS_KEY_ID": server.access_key, "SECRET_ACCESS_KEY": server.secret_key}
     kubectl.apply(core_object("Secret", "s3", stringData=access), namespace=namespace)

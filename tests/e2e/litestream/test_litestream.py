@@ -24,9 +24,9 @@ IN_PLACE = {"confirm": "notes", "applicationSelector": {"matchLabels": {"app": "
 
 
 @pytest.fixture
-def _litestream_image(ground: dev_cluster.Ground, operator: Operator) -> None:
-    value = f"litestream.image={ground.load(litestream.build_image())}"
-    Helm(ground.kubeconfig).run(
+def _litestream_image(kube_cluster: dev_cluster.KubeCluster, operator: Operator) -> None:
+    value = f"litestream.image={kube_cluster.load(litestream.build_image())}"
+    Helm(kube_cluster.kubeconfig).run(
         "upgrade", RELEASE, CHART, "-n", operator.namespace, "--reuse-values", "--set", value, "--wait"
     )
 

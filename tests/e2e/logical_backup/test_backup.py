@@ -94,8 +94,8 @@ def fingerprints(database: Database) -> dict[str, tuple[int, str]]:
 
 
 @pytest.fixture(scope="module")
-def shop(ground: dev_cluster.Ground, kubectl: Kubectl, operator: Operator) -> Iterator[Shop]:
-    server = ground.s3()
+def shop(kube_cluster: dev_cluster.KubeCluster, kubectl: Kubectl, operator: Operator) -> Iterator[Shop]:
+    server = kube_cluster.s3()
     server.make_bucket(BUCKET)
     namespace = f"shop-{uuid.uuid4().hex[:6]}"
     prefix = uuid.uuid4().hex[:8]

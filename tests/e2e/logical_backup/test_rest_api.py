@@ -32,9 +32,9 @@ def editor(kubectl: Kubectl, namespace: str, operator: Operator) -> Caller:
 
 
 def test_lost_table_is_recovered_with_a_backup_and_a_restore_request(
-    ground: dev_cluster.Ground, kubectl: Kubectl, namespace: str, operator: Operator
+    kube_cluster: dev_cluster.KubeCluster, kubectl: Kubectl, namespace: str, operator: Operator
 ) -> None:
-    server = ground.s3()
+    server = kube_cluster.s3()
     server.make_bucket(BUCKET)
     keys = {"ACCESS_KEY_ID": server.access_key, "SECRET_ACCESS_KEY": server.secret_key}
     kubectl.apply(

@@ -49,8 +49,8 @@ def pod_uids(cluster):
 
 
 @pytest.fixture
-def cluster(ground, kubectl, postgres_18, namespace):
-    server = ground.s3()
+def cluster(kube_cluster, kubectl, postgres_18, namespace):
+    server = kube_cluster.s3()
     server.make_bucket(BUCKET)
     secret = {"ACCESS_KEY_ID": server.access_key, "SECRET_ACCESS_KEY": server.secret_key}
     kubectl.apply(

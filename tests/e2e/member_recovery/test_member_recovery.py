@@ -87,11 +87,11 @@ def restore_elsewhere(kubectl, namespace):
 
 
 @pytest.mark.parametrize("engine", ["fdw", pytest.param("citus", marks=NEEDS_CITUS)])
-def test_a_shard_is_lost_and_then_the_namespace(ground, make_cluster, restore_elsewhere, engine):
+def test_a_shard_is_lost_and_then_the_namespace(kube_cluster, make_cluster, restore_elsewhere, engine):
     spec = {"objectives": {"rpo": "5m"}}
     if engine == "citus":
         images.export(image := images.archived(os.environ[IMAGE_VARIABLE]))
-        spec["image"] = ground.load(image)
+        spec["image"] = kube_cluster.load(image)
     sharded = {"engine": engine, "buckets": 4, "tables": [{"name": "item", "key": "id"}]}
     live = make_cluster({"mode": "sharded", "sharded": sharded}, **spec)
     migrate(live, backup={"enabled": False})

@@ -17,9 +17,9 @@ CREATE = "CREATE TABLE item (id integer PRIMARY KEY, name text, legacy text);"
 
 
 @pytest.fixture
-def make_shop(ground, kubectl, namespace):
+def make_shop(kube_cluster, kubectl, namespace):
     def make(**spec):
-        server = ground.s3()
+        server = kube_cluster.s3()
         server.make_bucket(BUCKET)
         keys = {"ACCESS_KEY_ID": server.access_key, "SECRET_ACCESS_KEY": server.secret_key}
         secret = {"apiVersion": "v1", "kind": "Secret", "metadata": {"name": "s3"}, "stringData": keys}
@@ -36,14 +36,14 @@ def make_shop(ground, kubectl, namespace):
 
 
 @pytest.fixture(scope="module")
-def application_image(ground, tmp_path_factory):
+def application_image(kube_cluster, tmp_path_factory):
     """An image with psql, Python and one Prisma migration."""
     file = tmp_path_factory.mktemp("image") / "Containerfile"
     file.write_text(
         f"FROM {images.build(images.RECIPES['postgres']).name} AS image\nUSER 0\nWORKDIR /app\n"
         f"RUN mkdir -p prisma/migrations/001_init && echo '{CREATE}' > prisma/migrations/001_init/migration.sql\n"
     )
-    return ground.load(images.build_file("shop", file))
+    return kube_cluster.load(images.build_file("shop", file))
 
 
 @pytest.mark.core

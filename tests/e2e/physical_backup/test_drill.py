@@ -32,9 +32,9 @@ def damage(server: S3Server, prefix: str, backup_id: str) -> str:
 
 
 def test_drill_reports_metrics_and_fails_for_a_damaged_backup(
-    ground: dev_cluster.Ground, kubectl: Kubectl, namespace: str, operator: Operator
+    kube_cluster: dev_cluster.KubeCluster, kubectl: Kubectl, namespace: str, operator: Operator
 ) -> None:
-    server = ground.s3()
+    server = kube_cluster.s3()
     prefix = uuid.uuid4().hex[:8]
     server.make_bucket(BUCKET)
     secret = {"ACCESS_KEY_ID": server.access_key, "SECRET_ACCESS_KEY": server.secret_key}

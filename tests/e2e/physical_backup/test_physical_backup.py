@@ -25,9 +25,9 @@ BUCKET = "e2e-physical"
 
 
 def test_physical_backup_of_a_replica_is_verified_and_restored(
-    ground: dev_cluster.Ground, kubectl: Kubectl, namespace: str, operator: Operator
+    kube_cluster: dev_cluster.KubeCluster, kubectl: Kubectl, namespace: str, operator: Operator
 ) -> None:
-    server = ground.s3()
+    server = kube_cluster.s3()
     prefix = uuid.uuid4().hex[:8]
     server.make_bucket(BUCKET)
     secret = {"ACCESS_KEY_ID": server.access_key, "SECRET_ACCESS_KEY": server.secret_key}

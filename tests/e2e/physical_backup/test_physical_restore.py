@@ -68,8 +68,8 @@ def marks(database: Database) -> list[int]:
 
 
 @pytest.fixture(scope="module")
-def ledger(ground: dev_cluster.Ground, kubectl: Kubectl, operator: Operator) -> Iterator[Ledger]:
-    server = ground.s3()
+def ledger(kube_cluster: dev_cluster.KubeCluster, kubectl: Kubectl, operator: Operator) -> Iterator[Ledger]:
+    server = kube_cluster.s3()
     prefix = uuid.uuid4().hex[:8]
     namespace = f"ledger-{uuid.uuid4().hex[:6]}"
     server.make_bucket(BUCKET)

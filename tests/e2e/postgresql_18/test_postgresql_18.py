@@ -12,7 +12,7 @@ from bench.availability.faults import FAULTS, Nodes
 from bench.availability.runs import Bench
 from dev.clients.kubectl import Kubectl, Object
 from dev.clients.product import Cluster, one_shot, resource, s3_store
-from dev.clusters.cluster import Ground
+from dev.clusters.cluster import KubeCluster
 from dev.clusters.ownership import own_namespace
 from tests.e2e.inside import wait_archived
 
@@ -23,10 +23,10 @@ SERVER_MAJOR = "SELECT current_setting('server_version_num')::int / 10000"
 
 
 @pytest.fixture(scope="module")
-def shop(ground: Ground, kubectl: Kubectl, postgres_18: str) -> Iterator[Cluster]:
+def shop(kube_cluster: KubeCluster, kubectl: Kubectl, postgres_18: str) -> Iterator[Cluster]:
     restricted = {"pod-security.kubernetes.io/enforce": "restricted"}
     namespace = own_namespace(kubectl, f"postgresql-18-{uuid.uuid4().hex[:6]}", empty=True, **restricted)
-    server = ground.s3()
+    server = kube_cluster.s3()
     server.make_bucket(BUCKET)
     keys = {"ACCESS_KEY_ID": server.access_key, "SECRET_ACCESS_KEY": server.secret_key}
     secret = {"apiVersion": "v1", "kind": "Secret", "metadata": {"name": "s3"}, "stringData": keys}

@@ -191,8 +191,8 @@ def loss_of_the_namespace(shop):
     assert "Deploy" not in steps(shop.migration.ended("UpToDate"))
 
 
-def test_rows_and_tenant_isolation_survive_every_step(ground, kubectl, namespace):
-    shop = Production(kubectl, namespace, ground.s3())
+def test_rows_and_tenant_isolation_survive_every_step(kube_cluster, kubectl, namespace):
+    shop = Production(kubectl, namespace, kube_cluster.s3())
     for step in (
         first_commit,
         rotation_and_cleanup,

@@ -26,10 +26,10 @@ def requested(pod_spec, resource):
     return sum(quantity(container["resources"]["requests"][resource]) for container in pod_spec["containers"])
 
 
-def test_the_production_sample(ground, kubectl, namespace):
+def test_the_production_sample(kube_cluster, kubectl, namespace):
     sample = PROJECT / "manifests/samples/cluster-production.yaml"
     manifests = {each["kind"]: each for each in yaml.safe_load_all(sample.read_text())}
-    s3 = ground.s3()
+    s3 = kube_cluster.s3()
     store = manifests["DatabaseCluster"]["spec"]["backup"]["stores"][0]["s3"]
     store["endpoint"] = s3.endpoint
     del store["region"]

@@ -127,8 +127,8 @@ def write_until_recoverable(cluster):
     return wait("recoverable writes", write, timeout=300, poll=0.5, show=lambda: str(cluster.status()))
 
 
-def test_rebuilds_need_no_manual_step_and_keep_every_recoverable_write(ground, kubectl, namespace):
-    manifests = sample_manifests(ground.s3())
+def test_rebuilds_need_no_manual_step_and_keep_every_recoverable_write(kube_cluster, kubectl, namespace):
+    manifests = sample_manifests(kube_cluster.s3())
     cluster = Cluster(kubectl, namespace, "orders")
     kubectl.apply(*manifests, namespace=namespace)
     cluster.wait_ready(timeout=TIMEOUT)

@@ -122,9 +122,9 @@ def shop_namespace(kubectl: Kubectl, operator: Operator) -> Iterator[str]:
 
 
 @pytest.fixture(scope="module")
-def shop(ground: dev_cluster.Ground, kubectl: Kubectl, shop_namespace: str) -> Shop:
+def shop(kube_cluster: dev_cluster.KubeCluster, kubectl: Kubectl, shop_namespace: str) -> Shop:
     """Two instances with a WAL archive. Half of the rows were written after the only Backup."""
-    server = ground.s3()
+    server = kube_cluster.s3()
     server.make_bucket(BUCKET)
     keys = {"ACCESS_KEY_ID": server.access_key, "SECRET_ACCESS_KEY": server.secret_key}
     secret = {"apiVersion": "v1", "kind": "Secret", "metadata": {"name": "s3"}, "stringData": keys}

@@ -27,16 +27,16 @@ SITE_SLOTS = "SELECT count(*) FROM pg_replication_slots WHERE slot_name LIKE 'ma
 @pytest.fixture
 def second_kubernetes(
     nodes: cluster.Nodes, namespace: str, artifacts: Path, request: pytest.FixtureRequest
-) -> Iterator[cluster.Ground]:
+) -> Iterator[cluster.KubeCluster]:
     """A Kubernetes of one node, with its own operator and the same namespace as the first."""
     name = f"{nodes.cluster.name[:15]}-west"
     try:
-        ground = cluster.up(name, nodes=1)
-        install.Helm(ground.kubeconfig).install(install.values(ground.load_images()))
-        Kubectl(ground.kubeconfig).run("create", "namespace", namespace)
-        yield ground
+        kube_cluster = cluster.up(name, nodes=1)
+        install.Helm(kube_cluster.kubeconfig).install(install.values(kube_cluster.load_images()))
+        Kubectl(kube_cluster.kubeconfig).run("create", "namespace", namespace)
+        yield kube_cluster
         if request.session.testsfailed:
-            dump(Kubectl(ground.kubeconfig), [namespace, install.NAMESPACE], artifacts / "second-kubernetes")
+            dump(Kubectl(kube_cluster.kubeconfig), [namespace, install.NAMESPACE], artifacts / "second-kubernetes")
     finally:
         cluster.down(name)
 
@@ -98,7 +98,7 @@ def write_kubeconfig(path: Path, **sites: Cluster) -> Path:
 
 
 @pytest.fixture
-def sites(kubectl: Kubectl, namespace: str, second_kubernetes: cluster.Ground, tmp_path: Path) -> Sites:
+def sites(kubectl: Kubectl, namespace: str, second_kubernetes: cluster.KubeCluster, tmp_path: Path) -> Sites:
     east = Cluster(kubectl, namespace, "orders")
     west = Cluster(Kubectl(second_kubernetes.kubeconfig), namespace, "orders")
     apply_sample(east, instances=2, replica=False)
@@ -120,7 +120,7 @@ def stable_name(site: Cluster) -> str:
 
 
 def test_the_primary_moves_to_another_kubernetes_and_returns_when_that_is_lost(
-    sites: Sites, second_kubernetes: cluster.Ground, tmp_path: Path
+    sites: Sites, second_kubernetes: cluster.KubeCluster, tmp_path: Path
 ) -> None:
     east = sites.east
     west = sites.west

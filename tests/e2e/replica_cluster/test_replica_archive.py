@@ -19,9 +19,9 @@ TIMEOUT = 600.0  # seconds, on a busy machine
 
 
 def test_replica_cluster_follows_the_archive_alone_and_is_promoted(
-    ground: dev_cluster.Ground, kubectl: Kubectl, namespace: str, operator: Operator
+    kube_cluster: dev_cluster.KubeCluster, kubectl: Kubectl, namespace: str, operator: Operator
 ) -> None:
-    server = ground.s3()
+    server = kube_cluster.s3()
     prefix = uuid.uuid4().hex[:8]
     server.make_bucket(BUCKET)
     secret = {"ACCESS_KEY_ID": server.access_key, "SECRET_ACCESS_KEY": server.secret_key}

@@ -106,8 +106,8 @@ def test_rotation_fails_no_login_and_roles_survive_a_failover(kubectl, namespace
     assert kubectl.get("secret", "analytics-credentials", namespace) is None
 
 
-def test_roles_and_passwords_survive_a_restore_of_older_data(ground, kubectl, namespace):
-    server = ground.s3()
+def test_roles_and_passwords_survive_a_restore_of_older_data(kube_cluster, kubectl, namespace):
+    server = kube_cluster.s3()
     server.make_bucket("e2e-roles")
     keys = {"ACCESS_KEY_ID": server.access_key, "SECRET_ACCESS_KEY": server.secret_key}
     secret = {"apiVersion": "v1", "kind": "Secret", "metadata": {"name": "s3"}, "stringData": keys}

@@ -26,10 +26,10 @@ def write(database, stop):
             )
 
 
-def test_an_index_continues_through_a_failover(ground, kubectl, namespace):
+def test_an_index_continues_through_a_failover(kube_cluster, kubectl, namespace):
     cluster = Cluster(kubectl, namespace, "shop")
     cluster.apply(instances=2)
-    with opensearch.temporary(address=ground.s3().address) as engine, ThreadPoolExecutor(1) as pool:
+    with opensearch.temporary(address=kube_cluster.s3().address) as engine, ThreadPoolExecutor(1) as pool:
 
         def state():
             return engine.request("GET", "/items/_mapping")["items"]["mappings"]["_meta"]["matriarch"]

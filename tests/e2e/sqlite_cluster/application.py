@@ -79,8 +79,8 @@ def matriarch(cluster: Cluster, *arguments: str) -> subprocess.CompletedProcess[
 
 
 @pytest.fixture
-def bucket(ground: dev_cluster.Ground, kubectl: Kubectl, namespace: str) -> Object:
-    server = ground.s3()
+def bucket(kube_cluster: dev_cluster.KubeCluster, kubectl: Kubectl, namespace: str) -> Object:
+    server = kube_cluster.s3()
     server.make_bucket(BUCKET)
     keys = {"ACCESS_KEY_ID": server.access_key, "SECRET_ACCESS_KEY": server.secret_key}
     secret = {"apiVersion": "v1", "kind": "Secret", "metadata": {"name": "s3"}, "stringData": keys}

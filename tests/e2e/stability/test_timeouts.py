@@ -15,7 +15,7 @@ from dev.kubebox.slow_api import responses_delayed
 from matriarch.decide.ha.failover_cause import describe_cause
 from tests.e2e.inside import wait_condition
 
-pytestmark = pytest.mark.usefixtures("lawful")
+pytestmark = pytest.mark.usefixtures("protocol_check")
 
 
 @pytest.fixture

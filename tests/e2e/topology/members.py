@@ -15,9 +15,9 @@ TABLE = "CREATE TABLE item (id integer PRIMARY KEY, name text);"
 
 
 @pytest.fixture
-def make_cluster(ground, kubectl, namespace):
+def make_cluster(kube_cluster, kubectl, namespace):
     def make(replication, instances=1, **spec):
-        server = ground.s3()
+        server = kube_cluster.s3()
         server.make_bucket(BUCKET)
         keys = {"ACCESS_KEY_ID": server.access_key, "SECRET_ACCESS_KEY": server.secret_key}
         files = {"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "files"}, "data": {"1_init.sql": TABLE}}

@@ -11,8 +11,8 @@ pytestmark = [pytest.mark.timeout(900), pytest.mark.beside]
 BUCKET = "e2e-deleted-cluster"
 
 
-def test_last_commit_is_archived_before_the_volumes_are_deleted(ground, kubectl, namespace):
-    server = ground.s3()
+def test_last_commit_is_archived_before_the_volumes_are_deleted(kube_cluster, kubectl, namespace):
+    server = kube_cluster.s3()
     server.make_bucket(BUCKET)
     keys = {"ACCESS_KEY_ID": server.access_key, "SECRET_ACCESS_KEY": server.secret_key}
     kubectl.apply(core_object("Secret", "s3", stringData=keys), namespace=namespace)

@@ -14,8 +14,8 @@ WAIT = 240
 
 
 @pytest.fixture
-def garage(ground, tmp_path):
-    with other_s3.temporary(other_s3.Garage, tmp_path / "garage", address=ground.s3().address) as server:
+def garage(kube_cluster, tmp_path):
+    with other_s3.temporary(other_s3.Garage, tmp_path / "garage", address=kube_cluster.s3().address) as server:
         yield server
 
 

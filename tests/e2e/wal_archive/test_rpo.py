@@ -13,7 +13,7 @@ import pytest
 
 from dev.clients.kubectl import Kubectl
 from dev.clients.product import Cluster, one_shot, resource, s3_store
-from dev.clusters.cluster import Ground
+from dev.clusters.cluster import KubeCluster
 from tests.e2e.fixtures import Operator
 from tests.e2e.inside import wait_archived
 
@@ -26,8 +26,10 @@ WRITE_PAUSE = 0.5  # seconds between inserts of 0.6 MB; without a pause they fil
 pytestmark = [pytest.mark.timeout(1500), pytest.mark.beside]
 
 
-def test_a_commit_is_in_the_store_within_a_minute(ground: Ground, kubectl: Kubectl, operator: Operator) -> None:
-    server = ground.s3()
+def test_a_commit_is_in_the_store_within_a_minute(
+    kube_cluster: KubeCluster, kubectl: Kubectl, operator: Operator
+) -> None:
+    server = kube_cluster.s3()
     namespace = f"rpo-{uuid.uuid4().hex[:6]}"
     server.make_bucket(BUCKET)
     secret = {"ACCESS_KEY_ID": server.access_key, "SECRET_ACCESS_KEY": server.secret_key}

@@ -41,9 +41,9 @@ def rows(cluster: Cluster) -> list[int]:
 
 
 def test_each_store_needs_its_own_key_and_recovery_spans_a_key_change(
-    ground: dev_cluster.Ground, kubectl: Kubectl, namespace: str, operator: Operator
+    kube_cluster: dev_cluster.KubeCluster, kubectl: Kubectl, namespace: str, operator: Operator
 ) -> None:
-    server = ground.s3()
+    server = kube_cluster.s3()
     prefix = uuid.uuid4().hex[:8]
     server.make_bucket(BUCKET)
     secret(kubectl, namespace, "s3", ACCESS_KEY_ID=server.access_key, SECRET_ACCESS_KEY=server.secret_key)

@@ -20,9 +20,9 @@ BUCKET = "e2e-wal"
 
 
 def test_every_segment_is_archived_across_a_failover(
-    ground: dev_cluster.Ground, kubectl: Kubectl, namespace: str, operator: Operator, artifacts: Path
+    kube_cluster: dev_cluster.KubeCluster, kubectl: Kubectl, namespace: str, operator: Operator, artifacts: Path
 ) -> None:
-    server = ground.s3()
+    server = kube_cluster.s3()
     prefix = uuid.uuid4().hex[:8]
     server.make_bucket(BUCKET)
     secret = {"ACCESS_KEY_ID": server.access_key, "SECRET_ACCESS_KEY": server.secret_key}

@@ -31,8 +31,8 @@ def writers(cluster, *arguments):
     return done
 
 
-def test_divergence_is_found_and_repaired(ground, kubectl, namespace):
-    server = ground.s3()
+def test_divergence_is_found_and_repaired(kube_cluster, kubectl, namespace):
+    server = kube_cluster.s3()
     server.make_bucket(BUCKET)
     keys = {"ACCESS_KEY_ID": server.access_key, "SECRET_ACCESS_KEY": server.secret_key}
     secret = {"apiVersion": "v1", "kind": "Secret", "metadata": {"name": "s3"}, "stringData": keys}

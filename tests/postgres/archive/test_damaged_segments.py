@@ -12,7 +12,7 @@ from matriarch.backup.postgresql.wal_archive.damage import first_invalid_record
 from matriarch.backup.postgresql.wal_archive.wal_directory import WalDirectory
 from matriarch.postgres.lsn import PAGE_SIZE, SEGMENT_SIZE, parse_lsn
 from tests.postgres.backup.bed import Postgres
-from tests.unit.support.archive_world import DataFolder, MemoryStore, named, vault
+from tests.unit.support.archive_world import DataFolder, MemoryStore, named, wal_repository
 
 DAMAGE = {
     "header": lambda data: bytes(512) + data[512:],
@@ -75,7 +75,7 @@ async def archive(root, store, system, name, content):
     """Archive one file as an instance of its own would, and return the response to PostgreSQL."""
     data = DataFolder(root / "pgdata", system=system)
     data.write(name.text, content)
-    archiver = Archiver(WalDirectory(data.root), lambda _: vault(store, system=system), leads=True)
+    archiver = Archiver(WalDirectory(data.root), lambda _: wal_repository(store, system=system), leads=True)
     running = asyncio.create_task(archiver.run())
     try:
         return (await archiver.push(*data.push_arguments(name))).word
@@ -96,7 +96,7 @@ def test_the_good_copy_is_archived_whichever_instance_comes_first(server, tmp_pa
             for content in copies:
                 assert asyncio.run(archive(tmp_path / "volume", store, system, name, content)) == "ok", kind
                 shutil.rmtree(tmp_path / "volume")
-                is_bad_copy_stored = vault(store, system=system).get(name) not in (None, good)
+                is_bad_copy_stored = wal_repository(store, system=system).get(name) not in (None, good)
                 assert not is_bad_copy_stored or kind == "changed byte", kind
-            is_good_copy_stored = vault(store, system=system).get(name) == good
+            is_good_copy_stored = wal_repository(store, system=system).get(name) == good
             assert is_good_copy_stored, kind

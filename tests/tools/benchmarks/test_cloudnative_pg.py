@@ -12,7 +12,7 @@ from bench.cloudnative_pg.installation import installed
 from bench.cloudnative_pg.manifests import operator_deployment
 from bench.common.processes import Process
 from bench.failover import main
-from dev.clusters.cluster import Ground
+from dev.clusters.cluster import KubeCluster
 from dev.host import DevError
 
 PEER = ["--peer", "cloudnative-pg"]
@@ -37,8 +37,8 @@ def test_wrong_manifest_is_refused_before_kubernetes_starts(content, tmp_path, c
 
 
 def test_operator_is_never_installed_on_an_existing_kubernetes(tmp_path):
-    ground = Ground("existing", "mine", tmp_path)
-    with pytest.raises(DevError, match="kubebox"), installed(ground, tmp_path, "localhost/peer:1", replicas=1):
+    kube_cluster = KubeCluster("existing", "mine", tmp_path)
+    with pytest.raises(DevError, match="kubebox"), installed(kube_cluster, tmp_path, "localhost/peer:1", replicas=1):
         pass
 
 

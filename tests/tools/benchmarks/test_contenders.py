@@ -33,10 +33,10 @@ def test_leftover_faults_are_removed_before_the_health_check(
     healed: list[str] = []
     replaced: list[str] = []
 
-    def up(wanted: str) -> cluster.Ground:
+    def up(wanted: str) -> cluster.KubeCluster:
         if wanted not in healed:
             replaced.append(wanted)
-        return cluster.Ground("kubebox", wanted, tmp_path)
+        return cluster.KubeCluster("kubebox", wanted, tmp_path)
 
     monkeypatch.setattr(scene, "heal_everything", lambda _, nodes: healed.append(nodes.cluster.name))
     monkeypatch.setattr(lifecycle, "healthy", lambda one: one.name in healed)

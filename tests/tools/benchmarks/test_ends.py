@@ -158,8 +158,8 @@ def test_aborted_creation_run_reports_completed_clusters(
         raise DevError("not ready")
 
     images = {"operator": "operator:1", "postgres": "postgres:1"}
-    ground = SimpleNamespace(kubeconfig="", load_images=lambda: images)
-    monkeypatch.setattr(creation, "kubernetes", lambda _: ground)
+    kube_cluster = SimpleNamespace(kubeconfig="", load_images=lambda: images)
+    monkeypatch.setattr(creation, "kubernetes", lambda _: kube_cluster)
     helm = SimpleNamespace(install=installed.append)
     monkeypatch.setattr(creation, "install", SimpleNamespace(Helm=lambda _: helm, values=lambda given: given))
     monkeypatch.setattr(creation, "Kubectl", lambda _: None)
@@ -176,8 +176,8 @@ def test_aborted_history_run_reports_completed_pieces(
         run.results.append({"seconds": 60.0, "rounds": [], "lost": 0, "violations": [], "stuck": ""})
         raise how
 
-    ground = SimpleNamespace(archiving=lambda: None, ready=lambda: None)
-    monkeypatch.setattr(history, "Ground", SimpleNamespace(up=lambda *_: ground))
+    kube_cluster = SimpleNamespace(archiving=lambda: None, ready=lambda: None)
+    monkeypatch.setattr(history, "Ground", SimpleNamespace(up=lambda *_: kube_cluster))
     monkeypatch.setattr(history, "_random", pieces)
     assert history.main(["--seed", "7", "--state", str(tmp_path)]) == code
     assert "1 pieces in 0.02 h" in capsys.readouterr().out

@@ -118,11 +118,11 @@ def test_rows_never_arrive():
     wait("the restored rows", lambda: not first_time("rows"), timeout=0)
 
 @pytest.fixture
-def lawful():
+def protocol_check():
     yield
-    assert not first_time("lawful")
+    assert not first_time("protocol_check")
 
-def test_protocol_broken(lawful):
+def test_protocol_broken(protocol_check):
     if first_time("protocol"):
         never_ready()
 

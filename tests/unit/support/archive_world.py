@@ -106,7 +106,9 @@ class MemoryStore:
         return datetime.now(UTC)
 
 
-def vault(store: MemoryStore, *, keys: tuple[Kek, ...] = (KEY,), system: int = SYSTEM, level: int = 1) -> WalRepository:
+def wal_repository(
+    store: MemoryStore, *, keys: tuple[Kek, ...] = (KEY,), system: int = SYSTEM, level: int = 1
+) -> WalRepository:
     return WalRepository(store, Keyring(keys, lambda: 1e9), system=system, cluster=CLUSTER, level=level)  # type: ignore[arg-type]  # a partial fake
 
 

@@ -24,7 +24,7 @@ from matriarch.common.errors import Unavailable
 from matriarch.postgres.lsn import SEGMENT_SIZE, segment_name
 from matriarch.postgres.timeline import WalPosition
 from matriarch.repository.crypto.keys import Kek
-from tests.unit.support.archive_world import KEY, SYSTEM, DataFolder, MemoryStore, named, vault, wal
+from tests.unit.support.archive_world import KEY, SYSTEM, DataFolder, MemoryStore, named, wal, wal_repository
 
 
 @pytest.fixture(autouse=True)
@@ -44,7 +44,11 @@ async def running(
     keys: tuple[Kek, ...] = (KEY,),
 ) -> AsyncIterator[Archiver]:
     archiver = Archiver(
-        WalDirectory(data.root), lambda _: vault(store, keys=keys, level=-5), leads=leads, patience=patience, parallel=3
+        WalDirectory(data.root),
+        lambda _: wal_repository(store, keys=keys, level=-5),
+        leads=leads,
+        patience=patience,
+        parallel=3,
     )
     task = asyncio.create_task(archiver.run())
     try:
@@ -89,7 +93,7 @@ async def test_backlog_is_uploaded_before_postgres_requests_it(tmp_path: Path) -
         report = archiver.report()
     assert (report.stored, report.last_name, report.error) == (8, names[-1].text, "")
     assert report.last_lsn == "0/9000000"
-    assert all(vault(store).get(n) == (data.wal / n.text).read_bytes() for n in names)
+    assert all(wal_repository(store).get(n) == (data.wal / n.text).read_bytes() for n in names)
     assert archiver._threads._max_workers == 4  # so that no more than three files are in memory
 
 
@@ -118,7 +122,7 @@ async def test_acknowledged_files_survive_store_errors_and_crashes(tmp_path: Pat
                             assert name.key(encrypted=True) in store.objects
     store.faults.clear()
     assert len(acknowledged) == 7
-    assert all(vault(store).get(n) == (data.wal / n.text).read_bytes() for n in acknowledged)
+    assert all(wal_repository(store).get(n) == (data.wal / n.text).read_bytes() for n in acknowledged)
     keys = [k for k in store.order if k.startswith("wal/")]
     assert len(keys) == len(set(keys)) == 7
     assert keys.index("wal/00000002/00000002.history.zst.enc") < min(
@@ -165,14 +169,14 @@ async def test_mismatching_file_after_its_timeline_end_is_skipped(tmp_path, left
     }[leftover]()
     name = data.write("000000010000000000000004", content)
     if leftover == "different":
-        vault(store).put(name, wal(1, 4, fill=b"elsewhere"))
-    before = vault(store).get(name)
+        wal_repository(store).put(name, wal(1, 4, fill=b"elsewhere"))
+    before = wal_repository(store).get(name)
     (data.wal / "00000003.history").write_bytes(b"1\t0/4000000\tpromoted\n2\t0/9000100\tpromoted\n")
     async with running(data, store, leads=leads) as archiver:
         assert await push(archiver, data, name) == "ok"
         report = archiver.report()
     assert (report.error, report.last_name, report.complete_until) == ("", "", None)
-    assert vault(store).get(name) == before
+    assert wal_repository(store).get(name) == before
     assert not (tmp_path / "damaged-wal").exists()
 
 
@@ -188,10 +192,10 @@ async def test_damaged_file_is_kept_and_reported_until_another_instance_archives
         assert await push(archiver, data, name) == "ok"
         assert archiver.report().complete_until is None
         assert kept.read_bytes() == b"the last segment of its timeline"
-        assert archiver._review_quarantine(vault(store)) == (str(kept),)
+        assert archiver._review_quarantine(wal_repository(store)) == (str(kept),)
 
-        vault(store).put(name, wal(1, 3))
-        assert archiver._review_quarantine(vault(store)) == ()
+        wal_repository(store).put(name, wal(1, 3))
+        assert archiver._review_quarantine(wal_repository(store)) == ()
         assert not kept.exists()
 
 
@@ -203,7 +207,7 @@ async def test_damaged_first_segment_of_a_timeline_does_not_block_its_predecesso
     data.write("000000020000000000000003", b"short")
     async with running(data, store) as archiver:
         assert await push(archiver, data, old) == "ok"
-    assert vault(store).has(named(f"{old}.partial"))
+    assert wal_repository(store).has(named(f"{old}.partial"))
 
 
 async def test_damaged_file_that_cannot_be_kept_is_refused_and_blocks_no_upload(tmp_path, monkeypatch):
@@ -239,7 +243,7 @@ async def test_different_content_under_stored_name_is_split_brain(tmp_path: Path
     data = DataFolder(tmp_path / "d")
     store = MemoryStore()
     name = data.finish(1, 1, fill=b"one")
-    vault(store).put(name, wal(1, 1, fill=b"two"))
+    wal_repository(store).put(name, wal(1, 1, fill=b"two"))
     before = dict(store.objects)
     async with running(data, store) as archiver:
         answer = await archiver.push(*data.push_arguments(name))
@@ -252,11 +256,11 @@ async def test_partial_segment_is_stored_once(tmp_path: Path) -> None:
     data = DataFolder(tmp_path / "d")
     store = MemoryStore()
     name = named(f"{segment_name(1, SEGMENT_SIZE)}.partial")
-    vault(store).put(name, wal(1, 1, fill=b"up to its end"))
+    wal_repository(store).put(name, wal(1, 1, fill=b"up to its end"))
     data.write(name.text, wal(1, 1, fill=b"up to its end, and remains"))
     async with running(data, store, patience=2.0) as archiver:
         assert await push(archiver, data, name) == "ok"
-    assert vault(store).get(name) == wal(1, 1, fill=b"up to its end")
+    assert wal_repository(store).get(name) == wal(1, 1, fill=b"up to its end")
 
 
 async def test_file_changed_after_upload_is_checked_again(tmp_path: Path) -> None:
@@ -286,7 +290,7 @@ async def test_a_replica_keeps_what_the_primary_has_not_stored(tmp_path: Path) -
     store = MemoryStore()
     one = data.finish(1, 1)
     two = data.finish(1, 2)
-    vault(store).put(one, (data.wal / one.text).read_bytes())
+    wal_repository(store).put(one, (data.wal / one.text).read_bytes())
     async with running(data, store, leads=False) as archiver:
         assert await push(archiver, data, one) == "ok"
         assert await push_briefly(archiver, data, two) == "no"
@@ -294,7 +298,7 @@ async def test_a_replica_keeps_what_the_primary_has_not_stored(tmp_path: Path) -
         assert archiver.report().error == ""  # waiting is not an error
         archiver.leads = True
         assert await push(archiver, data, two) == "ok"
-    assert vault(store).get(two) is not None
+    assert wal_repository(store).get(two) is not None
 
 
 async def test_replica_uploads_file_that_primary_never_stores(tmp_path: Path) -> None:
@@ -325,8 +329,8 @@ async def test_segment_with_timeline_switch_waits_for_its_continuation(
     store = MemoryStore()
     before = data.finish(1, 2, fill=b"same")
     left = data.finish(1, 3, fill=b"replica's remains")
-    vault(store).put(before, (data.wal / before.text).read_bytes())
-    vault(store).put(left, wal(1, 3, fill=b"old primary's"))
+    wal_repository(store).put(before, (data.wal / before.text).read_bytes())
+    wal_repository(store).put(left, wal(1, 3, fill=b"old primary's"))
     data.write("00000002.history", b"# a number that was passed over\n")
     data.write("00000005.history", b"1\t0/3800000\tpromoted\n")
     async with running(data, store, leads=leads) as archiver:
@@ -339,8 +343,8 @@ async def test_segment_with_timeline_switch_waits_for_its_continuation(
         assert await push(archiver, data, after) == "ok"
         assert await push(archiver, data, left) == "ok"
         assert archiver.report().reason == ""
-    assert vault(store).get(left) == wal(1, 3, fill=b"old primary's")
-    assert not vault(store).has(named("00000002.history"))
+    assert wal_repository(store).get(left) == wal(1, 3, fill=b"old primary's")
+    assert not wal_repository(store).has(named("00000002.history"))
 
 
 async def test_segment_whose_continuation_predates_archive_is_stored_as_partial(tmp_path: Path) -> None:
@@ -356,8 +360,8 @@ async def test_segment_whose_continuation_predates_archive_is_stored_as_partial(
     async with running(data, store) as archiver:
         assert await push(archiver, data, left) == "ok"
     whole = wal(1, 3, fill=b"old")
-    assert vault(store).get(named(f"{left}.partial")) == whole[: len(whole) // 2].ljust(len(whole), b"\0")
-    assert not vault(store).has(left)
+    assert wal_repository(store).get(named(f"{left}.partial")) == whole[: len(whole) // 2].ljust(len(whole), b"\0")
+    assert not wal_repository(store).has(left)
 
 
 async def test_segment_ending_exactly_at_switch_is_stored_normally(tmp_path: Path) -> None:
@@ -368,7 +372,7 @@ async def test_segment_ending_exactly_at_switch_is_stored_normally(tmp_path: Pat
     async with running(data, store) as archiver:
         for name in names:
             assert await push(archiver, data, name) == "ok"
-    assert all(vault(store).get(n) for n in names)
+    assert all(wal_repository(store).get(n) for n in names)
 
 
 async def test_history_without_ready_mark_is_stored(tmp_path: Path) -> None:
@@ -387,7 +391,7 @@ async def test_refused_history_is_retried_with_backoff(tmp_path: Path, monkeypat
     data = DataFolder(tmp_path / "d")
     store = MemoryStore()
     (data.wal / "00000002.history").write_bytes(b"1\t0/1000000\tpromoted\n")
-    vault(store).put(named("00000002.history"), b"1\t0/2000000\tanother\n")
+    wal_repository(store).put(named("00000002.history"), b"1\t0/2000000\tanother\n")
     name = data.finish(2, 1)
     async with running(data, store, patience=0.7) as archiver:
         assert await push(archiver, data, name) == "no"  # it would be of no use without its history
@@ -426,9 +430,9 @@ async def test_files_of_replaced_data_directory_are_refused(tmp_path: Path) -> N
 async def test_nothing_is_fetched_for_replaced_data_directory(tmp_path: Path) -> None:
     data = DataFolder(tmp_path / "d")
     store = MemoryStore()
-    vault(store).put(named("000000010000000000000001"), wal(1, 1))
+    wal_repository(store).put(named("000000010000000000000001"), wal(1, 1))
     folder = WalDirectory(data.root)
-    fetcher = Fetcher(lambda: vault(store), folder.own_system, tmp_path / "spool", prefetch=0, patience=0.0)
+    fetcher = Fetcher(lambda: wal_repository(store), folder.own_system, tmp_path / "spool", prefetch=0, patience=0.0)
     assert (await fetcher.fetch("000000010000000000000001")).word == "ok"
     data.root.rename(tmp_path / "before")
     DataFolder(tmp_path / "d", system=SYSTEM + 1)
@@ -445,7 +449,7 @@ async def test_archiving_continues_with_new_key_if_old_key_is_available(tmp_path
     first = data.finish(2, 1)
     second = data.finish(2, 2)
     for name in (history, first):
-        vault(store).put(name, (data.wal / name.text).read_bytes())
+        wal_repository(store).put(name, (data.wal / name.text).read_bytes())
     data.acknowledge(history)
     async with running(data, store, keys=(new,), patience=0.5) as archiver:
         assert await push(archiver, data, second) == "no"
@@ -453,7 +457,7 @@ async def test_archiving_continues_with_new_key_if_old_key_is_available(tmp_path
     async with running(data, store, keys=(new, KEY)) as archiver:
         assert [await push(archiver, data, name) for name in (first, second)] == ["ok", "ok"]
         assert archiver.report().error == ""
-    assert vault(store, keys=(new,)).get(second) == (data.wal / second.text).read_bytes()
+    assert wal_repository(store, keys=(new,)).get(second) == (data.wal / second.text).read_bytes()
 
 
 @pytest.mark.parametrize("can_allocate", [True, False], ids=["Linux", "macOS"])
@@ -466,8 +470,8 @@ def test_mostly_empty_segment_is_fetched_fully_allocated(
     store = MemoryStore()
     name = named(segment_name(1, 5 * SEGMENT_SIZE))
     data = wal(1, 5, fill=b"a few records")
-    vault(store).put(name, data)
-    fetcher = Fetcher(lambda: vault(store), lambda: SYSTEM, tmp_path / "spool", prefetch=0)
+    wal_repository(store).put(name, data)
+    fetcher = Fetcher(lambda: wal_repository(store), lambda: SYSTEM, tmp_path / "spool", prefetch=0)
     found = asyncio.run(fetcher.fetch(name.text))
     assert found.word == "ok"
     fetched = Path(found.text)

@@ -14,7 +14,7 @@ from matriarch.decide.replica_cluster.archive_follower import FollowerProgress, 
 from matriarch.postgres.lsn import SEGMENT_SIZE, segment_name
 from matriarch.postgres.timeline import Switch
 from matriarch.repository import ownership
-from tests.unit.support.archive_world import CLUSTER, SYSTEM, MemoryStore, named, vault, wal
+from tests.unit.support.archive_world import CLUSTER, SYSTEM, MemoryStore, named, wal, wal_repository
 
 SEGMENT = SEGMENT_SIZE
 
@@ -28,7 +28,7 @@ class Source:
 
     def __init__(self) -> None:
         self.store = MemoryStore()
-        self.repository = vault(self.store)
+        self.repository = wal_repository(self.store)
         ownership.claim(self.store, CLUSTER, str(SYSTEM), "2026-01-01T00:00:00Z")  # type: ignore[arg-type]  # partial fake
 
     def add_segments(self, timeline: int, *numbers: int, kind: str = "") -> None:
@@ -205,7 +205,7 @@ async def test_timeline_switch_is_not_reported_as_end_of_archive(source: Source,
 async def test_a_key_that_was_corrected_is_read_again(source: Source, tmp_path: Path, monkeypatch: Any) -> None:
     monkeypatch.setattr(module, "LINE_EVERY", 0.0)
     source.add_segments(1, 5)
-    repositories = [vault(source.store, keys=()), source.repository]
+    repositories = [wal_repository(source.store, keys=()), source.repository]
     follower = ArchiveFollower(lambda: repositories.pop(0), lambda: SYSTEM, tmp_path / "spool", prefetch=0)
     assert not await serves(follower, name_of(1, 5))
     assert "give its key" in (await follower.report()).error

@@ -14,7 +14,7 @@ from matriarch.postgres.lsn import PAGE_SIZE, SEGMENT_SIZE, segment_name
 from matriarch.postgres.timeline import WalPosition
 from matriarch.repository.spec import LocalStore
 from matriarch.repository.stores.local import LocalDirectory
-from tests.unit.support.archive_world import SWITCH, DataFolder, MemoryStore, named, vault, wal
+from tests.unit.support.archive_world import SWITCH, DataFolder, MemoryStore, named, wal, wal_repository
 from tests.unit.support.predecessors import PHYSICAL
 from tests.unit.support.stored_backups import add
 
@@ -50,7 +50,7 @@ def data(tmp_path: Path) -> DataFolder:
     ],
 )
 def test_unmarked_segment(data: DataFolder, timeline: int, number: int, content: dict, is_uploaded: bool) -> None:
-    repository = vault(MemoryStore())
+    repository = wal_repository(MemoryStore())
     name = name_of(timeline, number)
     repository.claim()
     repository.put(name_of(1, 3), wal(1, 3))
@@ -64,7 +64,7 @@ def test_unmarked_segment(data: DataFolder, timeline: int, number: int, content:
 
 def test_a_new_bucket_gets_the_segments_that_its_backup_needs(data: DataFolder, tmp_path: Path) -> None:
     store = LocalDirectory(LocalStore(path=str(tmp_path), prefix="store"))
-    repository = vault(store)
+    repository = wal_repository(store)
     names = [data.finish(1, number) for number in (1, 2, 3)]
     repository.claim()
     for name in names:
@@ -90,7 +90,7 @@ def test_only_the_padding_after_a_switch_is_zeroed(data: DataFolder, last_record
 
 def test_deleted_backups_are_not_kept_in_memory(tmp_path: Path) -> None:
     store = LocalDirectory(LocalStore(path=str(tmp_path), prefix="store"))
-    repository = vault(store)
+    repository = wal_repository(store)
     old, new = (add(store, age, kind="physical", physical=PHYSICAL) for age in (1, 0))
     start = repository.retained_from()
     store.delete(old.key)

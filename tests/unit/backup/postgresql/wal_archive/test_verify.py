@@ -16,7 +16,7 @@ from matriarch.common.errors import Unavailable
 from matriarch.common.progress import ProgressTracker
 from matriarch.repository.crypto.keys import Kek
 from matriarch.repository.stores.base import Store
-from tests.unit.support.archive_world import KEY, SYSTEM, MemoryStore, named, vault, wal
+from tests.unit.support.archive_world import KEY, SYSTEM, MemoryStore, named, wal, wal_repository
 
 NAME = named("000000010000000000000005")
 DATA = wal(1, 5, fill=random.Random(5).randbytes(9000))  # incompressible, so that only a checksum reveals a change
@@ -74,7 +74,7 @@ def test_unencrypted_file_is_not_trusted_when_a_key_is_given() -> None:
 @pytest.mark.parametrize("field", [b'"kek":"', b'"wrapped":"', b'"alg":"'])
 def test_an_altered_key_slot_is_found_though_other_files_open(field: bytes) -> None:
     store = MemoryStore()
-    archive = vault(store)
+    archive = wal_repository(store)
     other = named("000000010000000000000006")
     archive.put(NAME, DATA)
     archive.put(other, wal(1, 6))

@@ -20,7 +20,7 @@ from matriarch.common.errors import Corrupt, Refused, Unavailable
 from matriarch.postgres.lsn import SEGMENT_SIZE, segment_name
 from matriarch.repository.crypto.keys import Kek
 from matriarch.repository.spec import LocalStore, StoreSpec
-from tests.unit.support.archive_world import CLUSTER, KEY, SYSTEM, MemoryStore, named, vault, wal
+from tests.unit.support.archive_world import CLUSTER, KEY, SYSTEM, MemoryStore, named, wal, wal_repository
 
 NAME = named(segment_name(1, 5 * SEGMENT_SIZE))
 OTHER = named(segment_name(1, 6 * SEGMENT_SIZE))
@@ -37,16 +37,19 @@ def keys(request: pytest.FixtureRequest) -> tuple[Kek, ...]:
 
 def test_files_round_trip(keys: tuple[Kek, ...]) -> None:
     store = MemoryStore()
-    assert vault(store, keys=keys).put(NAME, DATA) == len(store.objects[NAME.key(encrypted=bool(keys))])
-    assert vault(store, keys=keys).get(NAME) == DATA
-    assert vault(store, keys=keys).put(HISTORY, TEXT) > 0
-    assert vault(store, keys=keys).get(HISTORY) == TEXT
-    assert vault(store, keys=keys).get(OTHER) is None
+    assert wal_repository(store, keys=keys).put(NAME, DATA) == len(store.objects[NAME.key(encrypted=bool(keys))])
+    assert wal_repository(store, keys=keys).get(NAME) == DATA
+    assert wal_repository(store, keys=keys).put(HISTORY, TEXT) > 0
+    assert wal_repository(store, keys=keys).get(HISTORY) == TEXT
+    assert wal_repository(store, keys=keys).get(OTHER) is None
 
 
 def test_repeated_upload_succeeds_only_with_same_content(keys: tuple[Kek, ...]) -> None:
     store = MemoryStore()
-    first, later = vault(store, keys=keys), vault(store, keys=keys)  # another process, another data key
+    first, later = (
+        wal_repository(store, keys=keys),
+        wal_repository(store, keys=keys),
+    )  # another process, another data key
     first.put(NAME, DATA)
     before = dict(store.objects)
     assert later.put(NAME, DATA) == 0
@@ -59,21 +62,21 @@ def test_repeated_upload_succeeds_only_with_same_content(keys: tuple[Kek, ...]) 
 
 
 def test_missing_file_is_not_confirmed(keys: tuple[Kek, ...]) -> None:
-    assert not vault(MemoryStore(), keys=keys).confirm(NAME, DATA)
+    assert not wal_repository(MemoryStore(), keys=keys).confirm(NAME, DATA)
 
 
 def test_a_bad_segment_is_never_stored(keys: tuple[Kek, ...]) -> None:
     store = MemoryStore()
     with pytest.raises(Refused):
-        vault(store, keys=keys).put(NAME, DATA[:-1])
+        wal_repository(store, keys=keys).put(NAME, DATA[:-1])
     assert (store.objects, store.calls) == ({}, 0)
 
 
 def test_the_store_learns_nothing_from_equal_content() -> None:
     one = MemoryStore()
     two = MemoryStore()
-    vault(one).put(NAME, DATA)
-    vault(two).put(NAME, DATA)
+    wal_repository(one).put(NAME, DATA)
+    wal_repository(two).put(NAME, DATA)
     key = NAME.key(encrypted=True)
     contexts = [objects.peek(NAME, s.objects[key]).header.context for s in (one, two)]
     assert contexts[0]["digest"] != contexts[1]["digest"]
@@ -84,83 +87,83 @@ def test_the_store_learns_nothing_from_equal_content() -> None:
 @given(st.data())
 def test_one_byte_changed_anywhere_is_found(data: st.DataObject) -> None:
     store = MemoryStore()
-    vault(store).put(HISTORY, TEXT)
+    wal_repository(store).put(HISTORY, TEXT)
     key = HISTORY.key(encrypted=True)
     raw = bytearray(store.objects[key])
     at = data.draw(st.integers(0, len(raw) - 1))
     raw[at] ^= data.draw(st.integers(1, 255))
     store.objects[key] = bytes(raw)
     with pytest.raises((Corrupt, Refused)):
-        vault(store).get(HISTORY)
+        wal_repository(store).get(HISTORY)
 
 
 def test_changed_letter_case_is_detected() -> None:
     store = MemoryStore()
-    vault(store).put(HISTORY, TEXT)
+    wal_repository(store).put(HISTORY, TEXT)
     key = HISTORY.key(encrypted=True)
     whole = store.objects[key]
     for at, byte in enumerate(whole):
         if chr(byte).islower() and byte < 128:
             store.objects[key] = whole[:at] + bytes([byte ^ 32]) + whole[at + 1 :]
             with pytest.raises((Corrupt, Refused)):
-                vault(store).get(HISTORY)
+                wal_repository(store).get(HISTORY)
 
 
 @pytest.mark.parametrize("size", [0, 1, 50, 97, 98, 300, 500, -1, -17, -70_000])
 def test_truncated_object_fails_reads_and_repeated_uploads(size: int) -> None:
     store = MemoryStore()
-    vault(store).put(NAME, DATA)
+    wal_repository(store).put(NAME, DATA)
     key = NAME.key(encrypted=True)
     store.objects[key] = store.objects[key][:size]
-    for attempt in (lambda: vault(store).get(NAME), lambda: vault(store).put(NAME, DATA)):
+    for attempt in (lambda: wal_repository(store).get(NAME), lambda: wal_repository(store).put(NAME, DATA)):
         with pytest.raises(Corrupt):
             attempt()
 
 
 def test_a_longer_object_is_refused() -> None:
     store = MemoryStore()
-    vault(store).put(NAME, DATA)
+    wal_repository(store).put(NAME, DATA)
     store.objects[NAME.key(encrypted=True)] += b"\0"
-    for attempt in (lambda: vault(store).get(NAME), lambda: vault(store).put(NAME, DATA)):
+    for attempt in (lambda: wal_repository(store).get(NAME), lambda: wal_repository(store).put(NAME, DATA)):
         with pytest.raises(Corrupt):
             attempt()
 
 
 def test_a_swapped_object_is_refused() -> None:
     store = MemoryStore()
-    vault(store).put(NAME, DATA)
+    wal_repository(store).put(NAME, DATA)
     store.objects[OTHER.key(encrypted=True)] = store.objects[NAME.key(encrypted=True)]
     with pytest.raises(Corrupt, match="under another name"):
-        vault(store).get(OTHER)
+        wal_repository(store).get(OTHER)
     with pytest.raises(Corrupt):
-        vault(store).put(OTHER, wal(1, 6))
+        wal_repository(store).put(OTHER, wal(1, 6))
     with pytest.raises(Corrupt, match="under another name"):
-        vault(store, system=SYSTEM + 1).get(NAME)
+        wal_repository(store, system=SYSTEM + 1).get(NAME)
 
 
 def test_reading_needs_a_key_with_a_slot() -> None:
     store = MemoryStore()
     new = Kek.generate()
-    vault(store).put(NAME, DATA)
+    wal_repository(store).put(NAME, DATA)
     with pytest.raises(Refused) as error:
-        vault(store, keys=(new,)).get(NAME)
+        wal_repository(store, keys=(new,)).get(NAME)
     assert error.value.reason == "WrongKey"
     with pytest.raises(Refused) as error:
-        vault(store, keys=()).get(NAME)
+        wal_repository(store, keys=()).get(NAME)
     assert error.value.reason == "KeyMissing"
-    assert vault(store, keys=(new, KEY)).get(NAME) == DATA
+    assert wal_repository(store, keys=(new, KEY)).get(NAME) == DATA
     # A slot that was added later, as keys are rotated.
     peeked = objects.peek(NAME, store.objects[NAME.key(encrypted=True)])
     dek = Keyring((KEY,), lambda: 0).open(peeked.header.dek_id, peeked.slots, store.get, store.list)
     store.put(f"keys/{dek.id}/{new.id}.json", json.dumps(new.wrap(dek)).encode())
-    assert vault(store, keys=(new,)).get(NAME) == DATA
+    assert wal_repository(store, keys=(new,)).get(NAME) == DATA
 
 
 def test_unencrypted_wal_is_refused_when_a_key_is_given() -> None:
     store = MemoryStore()
-    vault(store, keys=()).put(NAME, DATA)
+    wal_repository(store, keys=()).put(NAME, DATA)
     with pytest.raises(Refused) as error:
-        vault(store).get(NAME)
+        wal_repository(store).get(NAME)
     assert error.value.reason == "Unencrypted"
 
 
@@ -168,7 +171,7 @@ def test_decompression_bomb_is_refused() -> None:
     store = MemoryStore()
     store.objects[NAME.key(encrypted=False)] = objects.compress(bytes(200 << 20))
     with pytest.raises(Corrupt, match="209715200 bytes"):
-        vault(store, keys=()).get(NAME)
+        wal_repository(store, keys=()).get(NAME)
 
 
 def test_data_key_is_renewed_daily() -> None:
@@ -211,12 +214,12 @@ def test_upload_survives_store_failure_at_any_call(fault: bool | None, at: int) 
     store = MemoryStore(faults=[False] * at + [fault])
     for _ in range(3):
         try:
-            vault(store).put(NAME, DATA)
+            wal_repository(store).put(NAME, DATA)
             break
         except Unavailable:
             continue
     store.faults.clear()
-    assert vault(store).get(NAME) == DATA
+    assert wal_repository(store).get(NAME) == DATA
     assert len(store.order) == 1
 
 
