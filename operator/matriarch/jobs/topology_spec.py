@@ -54,6 +54,9 @@ class Topology:
     # The first member has an ordinary cluster's data, and there are no clients yet. A sharding engine connects the
     # members as usual, but leaves the tables to `ShardingConversion.distribute_existing` and does not report them.
     converting: bool = field(default=False, metadata=LEFT_OUT)
+    # Where Citus keeps the tables that are not in `tables`, and which of them it copies to the shards in any case.
+    unlisted_tables: Literal["reference", "coordinator"] = field(default="reference", metadata=LEFT_OUT)
+    reference_tables: tuple[Table, ...] = field(default=(), metadata=LEFT_OUT)
 
     def member(self, name: str) -> Member:
         return next(member for member in self.members if member.name == name)
