@@ -252,6 +252,16 @@ spec:
                   rule: '(has(self.replication) && has(self.replication.sharded) && has(self.replication.sharded.buckets)
                     ? self.replication.sharded.buckets : 12) == (has(oldSelf.replication) && has(oldSelf.replication.sharded)
                     && has(oldSelf.replication.sharded.buckets) ? oldSelf.replication.sharded.buckets : 12)'
+                - fieldPath: .replication.sharded
+                  message: 'unlistedTables cannot change: put the old value back, or create a new cluster and move the data'
+                  rule: '(has(self.replication) && has(self.replication.sharded) && has(self.replication.sharded.unlistedTables)
+                    ? self.replication.sharded.unlistedTables : ''reference'') == (has(oldSelf.replication) && has(oldSelf.replication.sharded)
+                    && has(oldSelf.replication.sharded.unlistedTables) ? oldSelf.replication.sharded.unlistedTables : ''reference'')'
+                - fieldPath: .replication.sharded
+                  message: 'referenceTables needs the engine citus, because fdw copies no table to the shards: remove it'
+                  rule: '(has(self.replication) && has(self.replication.sharded) && has(self.replication.sharded.engine) ?
+                    self.replication.sharded.engine : ''citus'') != ''fdw'' || !(has(self.replication) && has(self.replication.sharded)
+                    && has(self.replication.sharded.referenceTables))'
                 - fieldPath: .replication
                   message: 'replication.mode cannot change: create a new cluster and move the data (`matriarch topology plan`)'
                   rule: (has(self.replication) && has(self.replication.mode) && self.replication.mode in ['multi-primary',
@@ -539,7 +549,7 @@ spec:
                           minimum: 1
                           type: integer
                         tables:
-                          description: The sharded tables. All others are reference tables.
+                          description: The sharded tables.
                           maxItems: 200
                           type: array
                           x-kubernetes-list-type: atomic
@@ -570,6 +580,24 @@ spec:
                                 description: Accepts that unique keys without `key`, and foreign keys to other shards, are
                                   not enforced across shards.
                                 type: boolean
+                        unlistedTables:
+                          description: 'Engine `citus`: `coordinator` keeps all other tables there, except those that sharded
+                            tables refer to. `reference`, the default, copies them to every shard, where each takes one writer
+                            at a time. Immutable.'
+                          enum:
+                            - reference
+                            - coordinator
+                          type: string
+                        referenceTables:
+                          description: 'Engine `citus`: further tables to copy to every shard, for fast joins. Each is `TABLE`
+                            or `SCHEMA.TABLE`.'
+                          maxItems: 200
+                          type: array
+                          x-kubernetes-list-type: atomic
+                          items:
+                            maxLength: 127
+                            pattern: ^[^.]+(\..+)?$
+                            type: string
                         serializable:
                           description: 'Engine `fdw`: clients use SERIALIZABLE, so that a lock protects the check after it.
                             Defaults to true for clusters created by 0.4.0 or later.'

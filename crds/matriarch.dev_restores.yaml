@@ -739,7 +739,7 @@ spec:
                                   minimum: 1
                                   type: integer
                                 tables:
-                                  description: The sharded tables. All others are reference tables.
+                                  description: The sharded tables.
                                   maxItems: 200
                                   type: array
                                   x-kubernetes-list-type: atomic
@@ -770,6 +770,24 @@ spec:
                                         description: Accepts that unique keys without `key`, and foreign keys to other shards,
                                           are not enforced across shards.
                                         type: boolean
+                                unlistedTables:
+                                  description: 'Engine `citus`: `coordinator` keeps all other tables there, except those that
+                                    sharded tables refer to. `reference`, the default, copies them to every shard, where each
+                                    takes one writer at a time. Immutable.'
+                                  enum:
+                                    - reference
+                                    - coordinator
+                                  type: string
+                                referenceTables:
+                                  description: 'Engine `citus`: further tables to copy to every shard, for fast joins. Each
+                                    is `TABLE` or `SCHEMA.TABLE`.'
+                                  maxItems: 200
+                                  type: array
+                                  x-kubernetes-list-type: atomic
+                                  items:
+                                    maxLength: 127
+                                    pattern: ^[^.]+(\..+)?$
+                                    type: string
                                 serializable:
                                   description: 'Engine `fdw`: clients use SERIALIZABLE, so that a lock protects the check
                                     after it. Defaults to true for clusters created by 0.4.0 or later.'

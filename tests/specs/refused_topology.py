@@ -75,6 +75,20 @@ TOPOLOGY: tuple[Bad, ...] = (
         twin=False,
     ),
     cluster(
+        "another place for unlisted tables",
+        {"replication": {**SHARDED, "sharded": {"unlistedTables": "coordinator"}}},
+        "spec.replication.sharded",
+        "unlistedTables cannot change: put the old value back, or create a new cluster and move the data",
+        old={"replication": SHARDED},
+        twin=False,
+    ),
+    cluster(
+        "reference tables with fdw",
+        {"replication": {**SHARDED, "sharded": {"engine": "fdw", "referenceTables": ["country"]}}},
+        "spec.replication.sharded",
+        "referenceTables needs the engine citus, because fdw copies no table to the shards: remove it",
+    ),
+    cluster(
         "another version with members",
         {"replication": SHARDED, "version": "18"},
         "spec.version",

@@ -24,6 +24,7 @@ def has_members(cluster: Mapping[str, Any]) -> bool:
 
 
 Identifier = Annotated[str, Field(min_length=1, max_length=63)]
+TableName = Annotated[str, Field(max_length=127, pattern=r"^[^.]+(\..+)?$")]
 Text = Annotated[str, Field(max_length=1024)]
 WriterName = Annotated[str, Field(max_length=2, pattern=r"^w[1-3]$")]
 
@@ -81,7 +82,13 @@ class Sharded(Model):
     buckets: Annotated[int, Field(ge=1, le=128)] | None = None
     """The number of parts into which each table is split, and the most shards. Defaults to 12. Immutable."""
     tables: Annotated[list[ShardedTable], Field(max_length=200, json_schema_extra=LIST_ATOMIC)] | None = None
-    """The sharded tables. All others are reference tables."""
+    """The sharded tables."""
+    unlisted_tables: Literal["reference", "coordinator"] | None = None
+    """Engine `citus`: `coordinator` keeps all other tables there, except those that sharded tables refer to.
+    `reference`, the default, copies them to every shard, where each takes one writer at a time. Immutable.
+    """
+    reference_tables: Annotated[list[TableName], Field(max_length=200, json_schema_extra=LIST_ATOMIC)] | None = None
+    """Engine `citus`: further tables to copy to every shard, for fast joins. Each is `TABLE` or `SCHEMA.TABLE`."""
     serializable: bool | None = None
     """Engine `fdw`: clients use SERIALIZABLE, so that a lock protects the check after it. Defaults to true for clusters
     created by 0.4.0 or later.

@@ -56,6 +56,9 @@ def _needs_mode(path: str, mode: str) -> Rule:
 
 _BUCKETS = "replication.sharded.buckets"
 _SHARDS = "replication.sharded.shards"
+_ENGINE = "replication.sharded.engine"
+_UNLISTED = "replication.sharded.unlistedTables"
+_REFERENCE_TABLES = "replication.sharded.referenceTables"
 
 TOPOLOGY_SPEC: tuple[Rule, ...] = (
     Rule(
@@ -85,6 +88,17 @@ TOPOLOGY_SPEC: tuple[Rule, ...] = (
         cel=f"{_or_default(_BUCKETS, '12')} == {_or_default(_BUCKETS, '12', 'oldSelf')}",
         message="buckets cannot change, because every row is placed by it: put the old value back",
         field=".replication.sharded",
+    ),
+    Rule(
+        cel=" == ".join(_or_default(_UNLISTED, "'reference'", spec) for spec in ("self", "oldSelf")),
+        message="unlistedTables cannot change: put the old value back, or create a new cluster and move the data",
+        field=".replication.sharded",
+    ),
+    Rule(
+        cel=f"{_or_default(_ENGINE, repr('citus'))} != 'fdw' || !({_has(_REFERENCE_TABLES)})",
+        message="referenceTables needs the engine citus, because fdw copies no table to the shards: remove it",
+        field=".replication.sharded",
+        broken=lambda spec: _value(spec, _ENGINE) == "fdw" and _value(spec, _REFERENCE_TABLES) is not None,
     ),
     Rule(
         cel=" && ".join(f"{_is(mode)} == {_is(mode, 'oldSelf')}" for mode in ("multi-primary", "sharded")),

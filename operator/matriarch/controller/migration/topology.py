@@ -40,9 +40,8 @@ def settings_digest(cluster: BackupContext) -> str | None:
         return None
     replication = cluster.cluster_object["spec"]["replication"]
     mode = replication.get("multiPrimary") or replication.get("sharded") or {}
-    return hashlib.sha256(
-        json.dumps([mode.get("tables"), mode.get("homeWriter")], sort_keys=True).encode()
-    ).hexdigest()[:8]
+    settings = [mode.get("tables"), mode.get("homeWriter"), *mode.get("referenceTables", ())]
+    return hashlib.sha256(json.dumps(settings, sort_keys=True).encode()).hexdigest()[:8]
 
 
 async def read_topology(cluster: BackupContext, env: Env) -> Topology | None:

@@ -56,6 +56,8 @@ def describe_spec(view: TopologyView, engine: EngineName) -> Topology:
         buckets=view.sharded.buckets or 12,
         home_writer=view.multi_primary.home_writer,
         converting=CONVERTING in b.cluster.metadata.annotations,
+        unlisted_tables=view.sharded.unlisted_tables or "reference",
+        reference_tables=view.reference_tables,
     )
 
 

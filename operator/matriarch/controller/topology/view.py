@@ -77,6 +77,14 @@ class TopologyView:
         )
         return (*replicated, *sharded)
 
+    @property
+    def reference_tables(self) -> tuple[Table, ...]:
+        tables = []
+        for entry in self.sharded.reference_tables or ():
+            schema, name = entry.split(".", 1) if "." in entry else ("public", entry)
+            tables.append(Table(schema=schema, name=name))
+        return tuple(tables)
+
     def member_facts(self, name: str, state: str) -> MemberFacts:
         found = self.members.get(name)
         status = (found or {}).get("status") or {}
@@ -122,7 +130,7 @@ def check_spec(view: TopologyView) -> None:
     b = view.blueprint
     problems = [*refusals(b.cluster), *(f.message for f in findings(b.defaults, own_image=bool(b.cluster.spec.image)))]
     problems += ownership_conflicts(b, view.existing)
-    tables = [(table.schema, table.name) for table in view.tables]
+    tables = [(table.schema, table.name) for table in (*view.tables, *view.reference_tables)]
     problems += sorted({f"table {s}.{n} is listed twice; remove one" for s, n in tables if tables.count((s, n)) > 1})
     problems += [
         f"table {table.name} has the homeWriter {table.home_writer}, which this cluster lacks; name another"
