@@ -20,13 +20,19 @@ if not __package__:  # run as a file, possibly by a Python without the dependenc
 import argparse
 import contextlib
 import json
+from collections.abc import Callable
 from typing import Any
 
 from bench.common.commandline import Ended
 from bench.common.contenders import machine, revision
 from bench.topologies import citus, fdw, pglogical
 
-ENGINES = {"fdw": fdw.measure, "pglogical": pglogical.measure, "citus": citus.measure}
+ENGINES: dict[str, Callable[[], dict[str, Any]]] = {
+    "fdw": fdw.measure,
+    "pglogical": pglogical.measure,
+    "citus": citus.measure,
+    "citus-unlisted": citus.measure_unlisted,
+}
 
 
 def main() -> int:

@@ -40,6 +40,7 @@ SETTINGS = {
     "synchronous_commit": "on",
 }
 _UNTRACKED = {"pg_stat_statements.track": "none"}  # keeps the session out of the charts; needs a superuser
+_NOT_FORWARDED = {"citus.propagate_set_commands": "none"}  # Citus would repeat a script with SET LOCAL on its shards.
 
 _LOST = (
     OSError,
@@ -166,7 +167,7 @@ async def open_session(
     through as asyncpg raises them.
     """
     try:
-        settings = SETTINGS | (_UNTRACKED if user == "postgres" else {})
+        settings = SETTINGS | _NOT_FORWARDED | (_UNTRACKED if user == "postgres" else {})
         login: dict[str, Any] = {"database": database, "user": user, "password": password, "ssl": tls}
         connection = await connect(settings, direct=True, host=host, port=port, timeout=CONNECT_TIMEOUT, **login)
     except asyncpg.InvalidCatalogNameError as error:

@@ -20,9 +20,13 @@ BALANCE = 1000
 
 SCHEMA = f"""
     CREATE TABLE currency (code text);
-    CREATE TABLE account (id int PRIMARY KEY, balance bigint NOT NULL);
+    CREATE TABLE branch (id int PRIMARY KEY);
+    CREATE TABLE receipt (id bigint PRIMARY KEY, branch int DEFAULT 1 REFERENCES branch);
+    CREATE TABLE audit (id bigint PRIMARY KEY);
+    CREATE TABLE account (id int PRIMARY KEY, balance bigint NOT NULL, branch int DEFAULT 1 REFERENCES branch);
     CREATE TABLE transfer (account int REFERENCES account, id bigint, PRIMARY KEY (account, id));
     INSERT INTO currency VALUES ('EUR');
+    INSERT INTO branch VALUES (1);
     INSERT INTO account SELECT id, {BALANCE} FROM generate_series(1, {ACCOUNTS}) id
 """
 
@@ -46,7 +50,10 @@ class Transfers:
 
     async def check(self, session: Connection) -> None:
         assert await session.fetchval("SELECT sum(balance) FROM account") == ACCOUNTS * BALANCE
-        assert self.acknowledged <= {row[0] for row in await session.fetch("SELECT id FROM transfer")}
+        committed = {row[0] for row in await session.fetch("SELECT id FROM transfer")}
+        assert self.acknowledged <= committed
+        for table in ("receipt", "audit"):
+            assert {row[0] for row in await session.fetch(f"SELECT id FROM {table}")} == committed
 
 
 @contextlib.asynccontextmanager
@@ -62,6 +69,7 @@ async def transferring(connect: Callable[[], Awaitable[Connection]], clients: in
         await session.execute(
             f"BEGIN; UPDATE account SET balance = balance - 7 WHERE id = {first};"
             f"UPDATE account SET balance = balance + 7 WHERE id = {second};"
+            f"INSERT INTO receipt VALUES ({number}); INSERT INTO audit VALUES ({number});"
             f"INSERT INTO transfer VALUES ({first}, {number}); COMMIT",
             timeout=30,
         )

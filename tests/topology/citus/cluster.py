@@ -6,18 +6,26 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
-from matriarch.jobs.topology_spec import Table
+from matriarch.jobs.topology_spec import EngineName, Table
 from matriarch.migrations.deploy import DeployResult, deploy
 from matriarch.migrations.source import read_migrations
-from matriarch.topology.citus.engine import node_conninfo
+from matriarch.topology.citus.engine import coordinator_defaults, node_conninfo
 from matriarch.topology.citus.migration import open_database
 from tests.postgres import pgbox
 from tests.topology.servers import HOST, Servers
 
 
 class CitusServers(Servers):
+    unlisted_tables = "reference"
+
+    async def start(self, engine: EngineName, *names: str, **options: Any) -> None:
+        options.setdefault("unlisted_tables", self.unlisted_tables)
+        await super().start(engine, *names, **options)
+
     async def add(self, name: str, *, standby: bool = False, **settings: Any) -> pgbox.Member:
         local = {"citus.node_conninfo": node_conninfo(self.ca_file), "citus.local_hostname": HOST}
+        if name == "co":
+            local |= coordinator_defaults(self.topology.unlisted_tables)
         return await super().add(name, standby=standby, parameters=local, **settings)
 
     def declare(self, *tables: Table) -> None:
@@ -38,9 +46,12 @@ class CitusServers(Servers):
             return await deploy(database, read_migrations(folder))
 
     async def kinds(self) -> dict[str, str]:
-        """Return whether each of the application's tables on the shards is `sharded` or a `reference` table."""
-        query = """SELECT relname, CASE repmodel WHEN 't' THEN 'reference' ELSE 'sharded' END
-                   FROM pg_dist_partition JOIN pg_class c ON c.oid = logicalrelid WHERE relname !~ '_migrations$'"""
+        """Return the kind of each of the application's tables that Citus knows."""
+        query = """
+            SELECT relname,
+                   CASE WHEN repmodel = 't' THEN 'reference' WHEN partmethod = 'h' THEN 'sharded' ELSE 'managed' END
+            FROM pg_dist_partition JOIN pg_class c ON c.oid = logicalrelid WHERE relname !~ '_migrations$'
+        """
         return {row[0]: row[1] for row in await self.sql("co", query)}
 
     async def unequal_copies(self) -> list[str]:

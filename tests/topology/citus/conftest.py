@@ -28,11 +28,23 @@ async def servers(citus_root: Path, pg_template: Path) -> AsyncIterator[Servers]
         await made.close()
 
 
+@pytest.fixture(params=["reference", "coordinator"])
+def layout(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> str:
+    """Run a test with each value of `unlistedTables`."""
+    monkeypatch.setattr(CitusServers, "unlisted_tables", request.param)
+    return request.param
+
+
+@pytest.fixture(scope="module")
+def shared_layout() -> str:
+    return "reference"
+
+
 @pytest_asyncio.fixture(scope="module", loop_scope="module")
-async def shared_servers(citus_root: Path, pg_template: Path) -> AsyncIterator[CitusServers]:
+async def shared_servers(citus_root: Path, pg_template: Path, shared_layout: str) -> AsyncIterator[CitusServers]:
     made = CitusServers(citus_root, pg_template)
     try:
-        await made.start("citus", "co", "s1", "s2", buckets=2)
+        await made.start("citus", "co", "s1", "s2", buckets=2, unlisted_tables=shared_layout)
         await made.settle()
         yield made
     finally:

@@ -39,15 +39,17 @@ def reasons(outcome: Outcome) -> list[str]:
     return [problem.reason for problem in outcome.problems]
 
 
-async def test_shards_are_added_and_removed_under_writes(servers: Servers) -> None:
+async def test_shards_are_added_and_removed_under_writes(servers: Servers, layout: str) -> None:
     await start_bank(servers)
-    kinds = {"account": "distributed", "transfer": "distributed", "currency": "reference"}
-    assert dict(await servers.sql("co", KINDS)) == kinds
+    kinds = await servers.kinds()
+    assert [kinds[name] for name in ("account", "transfer", "branch")] == ["sharded", "sharded", "reference"]
+    expected = ("managed", None) if layout == "coordinator" else ("reference", "reference")
+    assert (kinds["receipt"], kinds.get("currency")) == expected
     async with transferring(lambda: servers.client("co")) as transfers:
         await servers.add("s3")
         await servers.journal.begin(Operation("backup"))
         assert (await servers.reconcile()).members["s3"].state == "Joining"
-        assert await servers.value("co", "SELECT count(*) FROM pg_dist_node") == 2
+        assert await servers.value("co", "SELECT count(*) FROM pg_dist_node WHERE groupid <> 0") == 2
         await servers.journal.end()
         await servers.settle()
         assert buckets(await servers.reconcile()) == {"s1": 2, "s2": 2, "s3": 2}
@@ -67,6 +69,7 @@ async def test_shards_are_added_and_removed_under_writes(servers: Servers) -> No
     assert await servers.value("co", "SELECT code FROM currency") == "EUR"
 
 
+@pytest.mark.usefixtures("layout")
 async def test_interrupted_commits_are_recovered_and_others_reported(
     servers: Servers, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -98,6 +101,7 @@ async def test_interrupted_commits_are_recovered_and_others_reported(
     assert await servers.value("s1", prepared) == 1
 
 
+@pytest.mark.usefixtures("layout")
 async def test_other_roles_can_query(servers: Servers) -> None:
     await start_bank(servers)
     coordinator = servers.primaries["co"]
@@ -188,6 +192,7 @@ async def test_tables_from_outside_a_migration(servers: Servers, monkeypatch: py
     await servers.settle()
 
 
+@pytest.mark.usefixtures("layout")
 async def test_a_restored_copy_has_its_restore_point_and_reaches_no_live_shard(
     servers: Servers, restored: Servers
 ) -> None:
@@ -231,6 +236,13 @@ async def test_a_restored_copy_has_its_restore_point_and_reaches_no_live_shard(
     await run(restored, "UPDATE account SET balance = 0; CREATE TABLE later (id int)")
     await restored.settle()
     await check(servers, transfers)
+
+    async def knows_only_itself(_: Outcome) -> bool:
+        ports = {row[0] for name in copies for row in await restored.sql(name, "SELECT nodeport FROM pg_dist_node")}
+        return ports <= {member.port for member in complete.members}
+
+    await restored.reconcile_until(knows_only_itself)
+    await engine.create_restore_point(restored.members, "later")
 
 
 async def test_a_role_with_privileges_on_sharded_tables_is_dropped(servers: Servers) -> None:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import pytest
+
 from matriarch.backup.postgresql.dump import large_tables
 from matriarch.common.progress import ProgressTracker
 from matriarch.jobs.topology_spec import Table
@@ -12,10 +14,13 @@ from tests.topology.ordinary import back_up, deploy_to_members, execute, ordinar
 SCHEMA = """
 CREATE TABLE kind (id int PRIMARY KEY, price money);
 CREATE TABLE item (id bigserial PRIMARY KEY, kind int REFERENCES kind, note text);
+CREATE TABLE offer (id int GENERATED ALWAYS AS IDENTITY PRIMARY KEY, kind int REFERENCES kind);
 INSERT INTO kind VALUES (1, 5);
+INSERT INTO offer (kind) VALUES (1), (1);
 """
 
 
+@pytest.mark.usefixtures("layout")
 async def test_all_rows_are_copied(servers, tmp_path, monkeypatch):
     await servers.start("citus", "co", "s1", "s2", tables=(Table(name="item", key="id"),), buckets=4)
     await servers.settle()
@@ -29,7 +34,8 @@ async def test_all_rows_are_copied(servers, tmp_path, monkeypatch):
         (folder := tmp_path / str(number)).mkdir()
         opened = await back_up(servers, url, folder, monkeypatch, form=form, compression=False)
         rows = {table.name: table.rows for table in opened.details.databases[0].tables}
-        assert (rows["item"], rows["kind"]) == (5000, 1)
+        assert rows.keys() == {"item", "kind", "offer", "_prisma_migrations"}
+        assert (rows["item"], rows["kind"], rows["offer"]) == (5000, 1, 2)
         files = [file for file in (folder / "store").rglob("*") if file.is_file()]
         assert sum(file.read_bytes().count(b"\tsharded row\n") for file in files) == 5000
 
@@ -37,3 +43,4 @@ async def test_all_rows_are_copied(servers, tmp_path, monkeypatch):
     await export([Server.from_url(owner)], Server.from_url(target), ProgressTracker(), replace=True)
     assert await execute(target, "SELECT count(*) FROM item") == 5000
     assert await execute(target, "INSERT INTO item DEFAULT VALUES RETURNING id") > 5000
+    assert await execute(target, "INSERT INTO offer DEFAULT VALUES RETURNING id") == 3

@@ -362,6 +362,7 @@ class Lifecycle:
             superuser_access=self._handle.settings.superuser_access,
             clients=gate == "open" or library_enforces,
             client_rules=self._handle.settings.client_rules,
+            connects_to_itself="citus.node_conninfo" in self._handle.settings.parameters,
         )
         changed = files.write_durably(self._handle.paths.pgdata / "pg_hba.conf", text, flush=False)
         if not needs_gate_file:

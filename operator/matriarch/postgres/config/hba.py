@@ -11,13 +11,14 @@ from collections.abc import Iterable
 
 AGENT_MAP = "agent"
 INSTANCES_MAP = "agents"
+SERVER_MAP = "server"
 
 _HBA = """\
 # Written by Matriarch; changes are overwritten.
 # type   database     user                              address  method
 local    all          postgres                                   peer map={agent}
 local    all          matriarch_monitor,matriarch_insights       peer map={agent}
-local    all          all                                        reject
+local    all          all                                        {server}
 hostssl  replication  matriarch_stream,matriarch_clone  all      cert map={instances}
 hostssl  postgres     matriarch_rewind,matriarch_stream  all     cert map={instances}
 hostssl  replication,postgres  matriarch_replica        all      cert
@@ -38,13 +39,20 @@ _IDENT = """\
 {agent}    {system_user}    postgres
 {agent}    {system_user}    matriarch_monitor
 {agent}    {system_user}    matriarch_insights
+{server}    {system_user}    all
 {instances}    "/^{cluster}-[1-9]$"    matriarch_stream
 {instances}    "/^{cluster}-[1-9]$"    matriarch_clone
 {instances}    "/^{cluster}-[1-9]$"    matriarch_rewind
 """
 
 
-def render_hba(*, superuser_access: bool = False, clients: bool = True, client_rules: Iterable[str] = ()) -> str:
+def render_hba(
+    *,
+    superuser_access: bool = False,
+    clients: bool = True,
+    client_rules: Iterable[str] = (),
+    connects_to_itself: bool = False,
+) -> str:
     """Render pg_hba.conf.
 
     Without `superuser_access`, a remote superuser login needs the certificate that restores use (CN `postgres`).
@@ -53,11 +61,15 @@ def render_hba(*, superuser_access: bool = False, clients: bool = True, client_r
 
     `client_rules` come from `normalize_rules`. They follow the lines that decide every login of the superuser, of
     Matriarch's roles and of physical replication, so they cannot affect those.
+
+    `connects_to_itself` is for Citus, which logs in as its client's role. It admits only the server's own OS user on
+    the Unix socket, who can already log in there as the superuser.
     """
     superuser = "scram-sha-256" if superuser_access else "cert"
     return _HBA.format(
         agent=AGENT_MAP,
         instances=INSTANCES_MAP,
+        server=f"peer map={SERVER_MAP}" if connects_to_itself and clients else "reject",
         superuser=superuser,
         own="".join(f"{rule}\n" for rule in client_rules) if clients else "",
         pooler="cert" if clients else "reject",  # the pooler's own login shows whether clients are admitted
@@ -78,4 +90,6 @@ def render_ident(cluster: str, system_user: str) -> str:
         msg = f"invalid system user name: {system_user!r}"
         raise ValueError(msg)
     pattern = cluster.replace(".", r"\.")
-    return _IDENT.format(agent=AGENT_MAP, instances=INSTANCES_MAP, cluster=pattern, system_user=system_user)
+    return _IDENT.format(
+        agent=AGENT_MAP, instances=INSTANCES_MAP, server=SERVER_MAP, cluster=pattern, system_user=system_user
+    )

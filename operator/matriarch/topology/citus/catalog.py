@@ -22,19 +22,27 @@ _RELATIONS = f"""
                        OR typcategory IN ('G', 'V') OR typname IN ('json', 'xml', 'money', 'tsvector'))) AS unhashable,
            EXISTS (SELECT FROM pg_inherits JOIN pg_class child ON child.oid = inhrelid
                    WHERE c.oid IN (inhrelid, inhparent) AND (c.relkind = 'r' OR child.relkind <> 'r')) AS inherits,
-           ARRAY(SELECT 'the trigger ' || tgname FROM pg_trigger
+           ARRAY(SELECT tgname::text FROM pg_trigger
                  WHERE tgrelid = ANY(c.oid || ARRAY(SELECT inhrelid FROM pg_inherits WHERE inhparent = c.oid))
                    AND NOT tgisinternal AND tgparentid = 0
-                   AND current_setting('citus.enable_unsafe_triggers', true) IS DISTINCT FROM 'on'
-                 UNION ALL SELECT 'a subquery in the policy ' || polname FROM pg_policy
-                 WHERE polrelid = c.oid AND concat(polqual, polwithcheck) LIKE '%{{SUBLINK %') AS unsupported
+                   AND current_setting('citus.enable_unsafe_triggers', true) IS DISTINCT FROM 'on') AS triggers,
+           ARRAY(SELECT polname::text FROM pg_policy
+                 WHERE polrelid = c.oid AND concat(polqual, polwithcheck) LIKE '%{{SUBLINK %') AS subquery_policies,
+           ARRAY(SELECT DISTINCT pg_describe_object(classid, objid, objsubid) FROM pg_depend
+                 WHERE refclassid IN ('pg_class'::regclass, 'pg_type'::regclass) AND refobjid IN (c.oid, reltype)
+                   AND deptype = 'n' AND CASE classid
+                       WHEN 'pg_proc'::regclass THEN true
+                       WHEN 'pg_policy'::regclass THEN (SELECT polrelid <> c.oid FROM pg_policy WHERE oid = objid)
+                       WHEN 'pg_rewrite'::regclass THEN (SELECT ev_type <> '1' FROM pg_rewrite WHERE oid = objid)
+                       WHEN 'pg_class'::regclass THEN refobjid = reltype END) AS dependents
     FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace
     WHERE {USER_TABLE} AND NOT relispartition ORDER BY 2, 3
 """  # noqa: S608
 _DISTRIBUTED = """
-    SELECT logicalrelid::oid, CASE repmodel WHEN 't' THEN 'reference' ELSE 'sharded' END,
+    SELECT logicalrelid::oid,
+           CASE WHEN repmodel = 't' THEN 'reference' WHEN partmethod = 'h' THEN 'sharded' ELSE 'managed' END,
            column_to_column_name(logicalrelid, partkey)
-    FROM pg_dist_partition WHERE repmodel = 't' OR partmethod = 'h'
+    FROM pg_dist_partition
 """
 
 
@@ -64,7 +72,9 @@ async def read_relations(session: Connection, topology: Topology, *, has_citus: 
             ),
             can_be_sharded=row["is_owned"] and not row["inherits"],
             can_be_reference=row["is_owned"] and not (row["inherits"] or row["is_partitioned"]),
-            unsupported=tuple(row["unsupported"]),
+            triggers=tuple(row["triggers"]),
+            subquery_policies=tuple(row["subquery_policies"]),
+            dependents=tuple(row["dependents"]),
         )
         for oid, row in rows.items()
     ]

@@ -12,6 +12,7 @@ from matriarch.common.errors import Refused, Unavailable
 from matriarch.jobs.topology_spec import Topology
 from matriarch.postgres.sql import quote
 from matriarch.sql.sessions import Connection
+from matriarch.topology.citus.hints import way_out
 from matriarch.topology.citus.nodes import require_registered
 from matriarch.topology.citus.rules import NOT_SHARDABLE
 from matriarch.topology.citus.schema import Name, label
@@ -74,7 +75,8 @@ async def distribute_existing(members: Members, progress: Callable[[str], None])
     except TRANSIENT_ERRORS as error:
         raise Unavailable(f"Distributing was interrupted: {safe_error_text(error)}.") from error
     except asyncpg.PostgresError as error:
-        raise Refused(f"Citus cannot distribute the tables: {safe_error_text(error)}.", reason=NOT_SHARDABLE) from error
+        message = f"Citus cannot distribute the tables: {safe_error_text(error)}{way_out(error)}."
+        raise Refused(message, reason=NOT_SHARDABLE) from error
 
 
 async def _copy_functions(session: Connection) -> None:

@@ -11,7 +11,8 @@ from matriarch.postgres.sql import literal, quote
 from matriarch.sql.sessions import Connection
 from matriarch.topology.engine import Problem
 
-EXEMPT_SESSION = "SET matriarch.citus_migration = on"
+# Such a session also chooses itself when a table becomes a managed one.
+EXEMPT_SESSION = "SET matriarch.citus_migration = on; SET citus.enable_local_reference_table_foreign_keys = off"
 
 # A shard cannot see the coordinator's rows that refer to its own. Citus itself refuses the other direction.
 _UNENFORCED_KEYS = """
@@ -28,7 +29,8 @@ BEGIN
     IF current_setting('matriarch.citus_migration', true) = 'on' THEN RETURN; END IF;
     SELECT jsonb_object_agg(k.oid, {key_name}) INTO keys {unenforced_keys}
        AND (NOT pg_has_role(to_regrole({owner}), relowner, 'USAGE')
-            OR relkind = 'p' AND NOT ARRAY[jsonb_build_array(nspname, relname)] <@ ARRAY[{listed}]::jsonb[]
+            OR relkind = 'p' AND {copies_unlisted}
+               AND NOT ARRAY[jsonb_build_array(nspname, relname)] <@ ARRAY[{listed}]::jsonb[]
             OR relkind = 'r' AND EXISTS (SELECT FROM pg_inherits WHERE c.oid IN (inhrelid, inhparent)));
     IF tg_event = 'ddl_command_start' THEN
         PERFORM set_config('matriarch.citus_catalog', jsonb_build_object('keys', keys,
@@ -69,32 +71,37 @@ BEGIN
     END LOOP;
 END
 """
-_FUNCTION = "pg_catalog.matriarch_citus_guard()"
 
 
 async def install(coordinator: Connection, topology: Topology) -> None:
-    """Create or update the guard. Its objects belong to the extension, so that logical backups leave them out."""
     source = _SOURCE.format(
         key_name=_KEY_NAME,
         unenforced_keys=_UNENFORCED_KEYS,
         owner=literal(quote(topology.owner)),
+        copies_unlisted=topology.unlisted_tables == "reference",
         listed=", ".join(f"jsonb_build_array({literal(t.schema)}, {literal(t.name)})" for t in topology.tables),
     )
-    installed = await coordinator.fetchval("SELECT prosrc FROM pg_proc WHERE oid = to_regprocedure($1)", _FUNCTION)
+    await install_triggers(coordinator, "matriarch_citus", source)
+
+
+async def install_triggers(coordinator: Connection, prefix: str, source: str) -> None:
+    """Create or update a guard. Its objects belong to the extension, so that logical backups leave them out."""
+    function = f"pg_catalog.{prefix}_guard()"
+    installed = await coordinator.fetchval("SELECT prosrc FROM pg_proc WHERE oid = to_regprocedure($1)", function)
     if installed == source:
         return
     statements = [
         "SET LOCAL citus.enable_ddl_propagation = off",
-        f"""CREATE OR REPLACE FUNCTION {_FUNCTION} RETURNS event_trigger LANGUAGE plpgsql
+        f"""CREATE OR REPLACE FUNCTION {function} RETURNS event_trigger LANGUAGE plpgsql
             SET search_path = pg_catalog, pg_temp SET standard_conforming_strings = on AS {literal(source)}""",
     ]
     if installed is None:
-        statements.append(f"ALTER EXTENSION citus ADD FUNCTION {_FUNCTION}")
+        statements.append(f"ALTER EXTENSION citus ADD FUNCTION {function}")
         for event in ("start", "end"):
-            trigger = f"EVENT TRIGGER matriarch_citus_{event}"
+            trigger = f"EVENT TRIGGER {prefix}_{event}"
             statements += [
                 f"""CREATE {trigger} ON ddl_command_{event} WHEN TAG IN ('CREATE TABLE', 'ALTER TABLE')
-                    EXECUTE FUNCTION {_FUNCTION}""",
+                    EXECUTE FUNCTION {function}""",
                 f"ALTER {trigger} ENABLE ALWAYS",
                 f"ALTER EXTENSION citus ADD {trigger}",
             ]

@@ -13,13 +13,14 @@ from matriarch.common.errors import Refused, Unavailable
 from matriarch.jobs.topology_spec import Member, Role, Topology
 from matriarch.sql.sessions import Connection
 from matriarch.topology import stalls
-from matriarch.topology.citus import ddl_guard, rebalance, roles
+from matriarch.topology.citus import advice, conversion_guard, ddl_guard, rebalance, roles
 from matriarch.topology.citus.nodes import (
     Node,
     ShardFacts,
     match_nodes,
     read_nodes,
     read_shard,
+    register_coordinator,
     require_registered,
     shards_of,
     update_addresses,
@@ -69,6 +70,15 @@ def parameters(role: Role) -> Mapping[str, str]:
     }
 
 
+def coordinator_defaults(unlisted_tables: str | None) -> dict[str, str]:
+    """Return the coordinator's parameters that `spec.parameters` can override.
+
+    Citus forwards the whole query that contains a SET LOCAL, so one that also uses a table fails. Clusters with the
+    older layout may depend on such queries.
+    """
+    return {"citus.propagate_set_commands": "local"} if unlisted_tables == "coordinator" else {}
+
+
 def node_conninfo(ca_file: str) -> str:
     """Return how members connect to each other. The timeouts end a wait for a shard whose node has vanished."""
     timeouts = "keepalives_idle=5 keepalives_interval=2 keepalives_count=3 tcp_user_timeout=30000"
@@ -99,19 +109,25 @@ async def _reconcile(coordinator: Connection, members: Members, journal: Journal
     facts, problems = await _visit_shards(coordinator, members)
     nodes = match_nodes(await read_nodes(coordinator), shards, facts)
     await update_addresses(coordinator, topology, nodes)
-    problems += await _recover(coordinator, members, nodes, facts)
+    participants = dict(facts)
+    if topology.unlisted_tables == "coordinator":
+        await register_coordinator(coordinator, topology.members[0])
+        await conversion_guard.install(coordinator)
+        participants[topology.members[0].name] = await read_shard(coordinator)
+    problems += await _recover(coordinator, members, nodes, participants)
     was_idle = journal.operation is None
     step = await rebalance.reconcile(coordinator, journal, shards, nodes, facts)
     problems += filter(None, [step.problem])
     if nodes and was_idle and journal.operation is None and not problems and not topology.converting:
         problems += filter(None, [await distribute_new_tables(coordinator, members, journal)])
     problems += stalls.problems(journal)
-    missing = () if topology.converting else await read_missing_tables(coordinator, topology.tables)
+    listed = (*topology.tables, *topology.reference_tables)
+    missing = () if topology.converting else await read_missing_tables(coordinator, listed)
     return Outcome(
         members=member_states(topology, nodes, rebalancing=journal.operation == REBALANCE),
         progress=step.progress,
         problems=tuple(sorted(problems, key=lambda problem: not problem.needs_user)),
-        warnings=(*await ddl_guard.read_unenforced_keys(coordinator), *missing),
+        warnings=(*await ddl_guard.read_unenforced_keys(coordinator), *missing, *await advice.read_advice(coordinator)),
         requeue=1.0
         if journal.operation == REBALANCE or step.progress or any(not p.needs_user for p in problems)
         else 5.0,
@@ -177,12 +193,12 @@ async def _recover(
     problems = []
     for name in sorted(name for name, age in ages.items() if age > REPORT_AFTER):
         async with members.connect(members.topology.member(name)) as session:
-            if name not in nodes:
+            if name not in nodes and members.topology.member(name).role == "shard":
                 await rebalance.abort_registration(session)
             age = (await read_shard(session)).oldest_prepared_seconds
         if age is not None and age > REPORT_AFTER:
             message = (
-                f"Shard {name} has a transaction that has been prepared for over {REPORT_AFTER:g} s. It holds locks "
+                f"Member {name} has a transaction that has been prepared for over {REPORT_AFTER:g} s. It holds locks "
                 "and blocks vacuum. Look at pg_prepared_xacts there, and commit it or roll it back."
             )
             problems.append(Problem("PreparedTransactionStuck", message, needs_user=True))

@@ -28,6 +28,7 @@ from matriarch.sql.sessions import DRIVER_ERRORS
 from matriarch.topology.citus import backfill
 from matriarch.topology.citus.catalog import read_relations
 from matriarch.topology.citus.defaults import equal_copies
+from matriarch.topology.citus.hints import way_out
 from matriarch.topology.citus.nodes import require_registered
 from matriarch.topology.citus.rules import foreign_key_obstacles, refusal
 from matriarch.topology.citus.schema import ForeignKey, Name, adapt_foreign_key, sharded_tables
@@ -40,6 +41,7 @@ from matriarch.topology.citus.tables import (
     read_distribution,
     set_deploying,
 )
+from matriarch.topology.citus.unenforced import placeholder_sql
 from matriarch.topology.engine import Members
 
 _ALTER_TABLE = rf"ALTER TABLE (?:IF EXISTS )?(?:ONLY )?(?P<table>{QUALIFIED})"
@@ -120,9 +122,9 @@ class CitusDatabase(PostgresDatabase):
                 guard = ShardedStepGuard(self._session, self._deploy, step)
                 for statement in step.statements:
                     line = statement.line
-                    if text := await self._adapt(statement):
-                        async with guard.around([statement]), equal_copies(self._session, statement):
-                            await backfill.execute(self._session, text)
+                    text = await self._adapt(statement)
+                    async with guard.around([statement]), equal_copies(self._session, statement):
+                        await backfill.execute(self._session, text)
                 line = None
                 row = make_row()
                 await self._judge_step(is_last=row.migration_name == self._last_migration and bool(row.finished_at))
@@ -149,13 +151,13 @@ class CitusDatabase(PostgresDatabase):
             raise refusal(obstacles)
         await self._distribute_linked((), required=False)
 
-    async def _distribute_linked(self, new_links: Sequence[tuple[Name, Name]], *, required: bool) -> None:
+    async def _distribute_linked(self, new_links: Sequence[ForeignKey], *, required: bool) -> None:
         plan = await read_distribution(self._session, self._members.topology, scan=True, only_linked=new_links)
         if required or not plan.obstacles:
             await self._distribute(plan)
 
-    async def _adapt(self, statement: Statement) -> str | None:
-        """Prepare for a statement, and return the text to run. None leaves out a foreign key that is not enforced."""
+    async def _adapt(self, statement: Statement) -> str:
+        """Prepare for a statement, and return the text to run."""
         session = self._session
         topology = self._members.topology
         code = block_code(statement) if statement.match(r"DO\b") else statement.code
@@ -163,7 +165,7 @@ class CitusDatabase(PostgresDatabase):
             targets = re.findall(rf"(?i)\bREFERENCES ({QUALIFIED})", altered[0])
             distributed = [await session.fetchval(_IS_DISTRIBUTED, name) for name in (altered["table"], *targets)]
             if not self._is_first_deploy or any(distributed):
-                links = [(await self._resolve(altered["table"]), await self._resolve(name)) for name in targets]
+                links = [await self._link(altered["table"], name, altered[0]) for name in targets]
                 # A distributed table cannot reference a local one.
                 await self._distribute_linked(links, required=distributed[0] and not all(distributed))
         await self._allow_unenforced_keys(statement)
@@ -182,11 +184,24 @@ class CitusDatabase(PostgresDatabase):
             sharded = sharded_tables(topology, relations)
             if obstacles := list(foreign_key_obstacles(key, sharded, {r.name: r for r in relations})):
                 raise refusal([*obstacles, *(await read_distribution(session, topology)).obstacles])
-            return adapt_foreign_key(key, sharded)
+            name = parse_name(found["name"], "postgresql")[0] if found["name"] else None
+            placeholder = placeholder_sql(table=key.table, name=name, columns=key.columns, target=key.target)
+            return adapt_foreign_key(key, sharded) or placeholder
         unenforced = any(table.unenforced for table in topology.tables)
         if unenforced and statement.match(rf"{_ALTER_TABLE} DROP CONSTRAINT\b"):  # It may have been left out.
             return _DROP_CONSTRAINT.sub("DROP CONSTRAINT IF EXISTS ", statement.text, count=1)
         return statement.text
+
+    async def _link(self, table: str, target: str, definition: str) -> ForeignKey:
+        """Describe a future foreign key as far as the kinds of its tables depend on it."""
+        return ForeignKey(
+            name="",
+            table=await self._resolve(table),
+            columns=(),
+            target=await self._resolve(target),
+            target_columns=(),
+            definition=definition,
+        )
 
     async def _allow_unenforced_keys(self, statement: Statement) -> None:
         """Let Citus accept a unique key without the shard key, if the statement's table is `unenforced`."""
@@ -208,7 +223,7 @@ class CitusDatabase(PostgresDatabase):
         except asyncpg.PostgresError as error:
             if _step_error(error, None).reason != MigrationReason.FAILED:
                 raise
-            message = f"Citus cannot distribute a table: {safe_error_text(error)}"
+            message = f"Citus cannot distribute a table: {safe_error_text(error)}{way_out(error)}"
             if isinstance(error, asyncpg.UndefinedTableError | asyncpg.InvalidSchemaNameError):
                 message += ". If its schema is new, create that in an earlier migration, or COMMIT after it"
             raise Refused(message) from error
@@ -223,4 +238,5 @@ def _step_error(error: Exception, line: int | None) -> StepError:
     failure = step_error(error, line=line)
     if getattr(error, "sqlstate", None) in _REFUSALS:
         failure.reason = MigrationReason.DATABASE_REFUSED
+        failure.message += way_out(error)
     return failure

@@ -3,8 +3,8 @@
 A shard is registered by its Service name, so a failover changes nothing in the catalog. The catalog of a restored copy
 names the Services of its original. Its shards are recognized by their group number, which is part of their data.
 
-The coordinator is not registered as a node. It would then connect to itself as the client's role, whose password the
-operator does not know.
+With `unlistedTables: coordinator`, the coordinator is a node too. It then connects to itself as the client's role,
+whose password the operator does not know, so those connections use its Unix socket and peer authentication.
 """
 
 from __future__ import annotations
@@ -14,6 +14,8 @@ from dataclasses import dataclass
 
 from matriarch.common.errors import Refused, Unavailable
 from matriarch.jobs.topology_spec import Member, Topology
+from matriarch.postgres.config.hba import SERVER_MAP
+from matriarch.postgres.conninfo import conninfo_value
 from matriarch.sql.sessions import Connection
 
 _NODES = """
@@ -22,6 +24,13 @@ _NODES = """
             FROM pg_dist_placement p JOIN pg_dist_shard USING (shardid) JOIN pg_dist_partition USING (logicalrelid)
             WHERE p.groupid = n.groupid AND repmodel = 's')
     FROM pg_dist_node n WHERE groupid <> 0 AND noderole = 'primary' ORDER BY nodeid
+"""
+_COORDINATOR = "SELECT nodeid, groupid, nodename, nodeport FROM pg_dist_node WHERE groupid = 0 AND noderole = 'primary'"
+# Citus does not copy this table to the shards, which therefore use the coordinator's Service.
+_USE_SOCKET = """
+    INSERT INTO pg_dist_poolinfo SELECT nodeid, $1 FROM pg_dist_node LEFT JOIN pg_dist_poolinfo USING (nodeid)
+    WHERE groupid = 0 AND noderole = 'primary' AND poolinfo IS DISTINCT FROM $1
+    ON CONFLICT (nodeid) DO UPDATE SET poolinfo = excluded.poolinfo
 """
 _SHARD = """
     SELECT (SELECT groupid FROM pg_dist_local_group), extract(epoch FROM now() - min(prepared))::float8,
@@ -102,13 +111,27 @@ def match_nodes(nodes: Sequence[Node], shards: Sequence[Member], facts: Mapping[
 
 
 async def update_addresses(coordinator: Connection, topology: Topology, nodes: Mapping[str, Node]) -> None:
-    """Point the nodes of a restored copy to its own shards. Citus passes the new addresses on to them."""
+    """Point the nodes of a restored copy to its own members. Citus passes the new addresses on to them."""
+    if row := await coordinator.fetchrow(_COORDINATOR):
+        nodes = {**nodes, topology.members[0].name: Node(*row)}
     stale = {name: node for name, node in nodes.items() if not is_at(node, topology.member(name))}
     if stale:
         async with coordinator.transaction():
             for name, node in stale.items():
                 member = topology.member(name)
                 await coordinator.execute("SELECT citus_update_node($1, $2, $3)", node.id, member.host, member.port)
+
+
+async def register_coordinator(coordinator: Connection, member: Member) -> None:
+    """Make the coordinator a node that takes no buckets. Raises Refused if its image cannot connect to itself."""
+    if not await coordinator.fetchval("SELECT true FROM pg_ident_file_mappings WHERE map_name = $1", SERVER_MAP):
+        message = "unlistedTables: coordinator needs an image of Matriarch 0.6 or later. Change spec.image."
+        raise Refused(message, reason="InvalidSpec")
+    socket_folder = await coordinator.fetchval("SHOW unix_socket_directories")
+    async with coordinator.transaction():
+        if not await coordinator.fetchrow(_COORDINATOR):
+            await coordinator.execute("SELECT citus_set_coordinator_host($1, $2)", member.host, member.port)
+        await coordinator.execute(_USE_SOCKET, f"host={conninfo_value(socket_folder)}")
 
 
 async def require_registered(coordinator: Connection, topology: Topology) -> None:

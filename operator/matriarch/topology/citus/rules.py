@@ -7,7 +7,7 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 
 from matriarch.common.errors import Refused
 from matriarch.jobs.topology_spec import Table, Topology
-from matriarch.topology.citus.schema import ForeignKey, Name, Relation, crosses_shards, label, sharded_tables
+from matriarch.topology.citus.schema import ForeignKey, Kind, Name, Relation, crosses_shards, label, sharded_tables
 from matriarch.topology.engine import Obstacle
 
 NOT_SHARDABLE = "TableNotShardable"
@@ -16,15 +16,15 @@ _OVERWRITES_COLUMNS = re.compile(r"\bON\s+(DELETE|UPDATE)\s+SET\s+(NULL|DEFAULT)
 
 
 def find_obstacles(
-    topology: Topology, relations: Sequence[Relation], foreign_keys: Sequence[ForeignKey], tables: Collection[Name]
+    topology: Topology, relations: Sequence[Relation], foreign_keys: Sequence[ForeignKey], tables: Mapping[Name, Kind]
 ) -> list[Obstacle]:
-    """Return the obstacles to distributing `tables`."""
+    """Return the obstacles to giving `tables` their kinds."""
     sharded = sharded_tables(topology, relations)
     by_name = {relation.name: relation for relation in relations}
-    found = [each for name in tables for each in _table_obstacles(by_name[name], sharded.get(name))]
+    found = [each for name in tables for each in _table_obstacles(by_name[name], tables[name], sharded.get(name))]
     for key in foreign_keys:
         if key.table in tables or key.target in tables:
-            found += foreign_key_obstacles(key, sharded, by_name)
+            found += foreign_key_obstacles(key, sharded, by_name, tables)
     return found
 
 
@@ -41,13 +41,28 @@ def coordinator_key_obstacles(
             yield from foreign_key_obstacles(key, sharded, settled)
 
 
-def _table_obstacles(relation: Relation, table: Table | None) -> Iterator[Obstacle]:
+def _table_obstacles(relation: Relation, kind: Kind, table: Table | None) -> Iterator[Obstacle]:
     shown = label(relation.name)
     if relation.kind == "sharded":
         yield Obstacle(f"Table {shown} is sharded by {relation.key}, which cannot change. Set that as its key.")
         return
-    if relation.kind == "local" and relation.unsupported:
-        yield Obstacle(f"Table {shown} has {' and '.join(relation.unsupported)}, which Citus refuses. Drop that.")
+    if kind == "local":
+        return
+    unsupported = [f"the trigger {name}" for name in relation.triggers if kind != "managed"]
+    unsupported += [f"a subquery in the policy {name}" for name in relation.subquery_policies]
+    if relation.kind != "reference" and unsupported:
+        yield Obstacle(f"Table {shown} has {' and '.join(unsupported)}, which Citus refuses. Drop that.")
+    is_rebuilt = kind == "managed" or (kind == "sharded" and relation.kind != "local")
+    if is_rebuilt and relation.dependents:
+        yield Obstacle(
+            f"Citus must recreate table {shown}, which would break {', '.join(relation.dependents)}. Drop that, and "
+            "create it again once `citus_tables` shows the change."
+        )
+    if kind == "reference" and not relation.can_be_reference:
+        yield Obstacle(
+            f"Table {shown} cannot be copied to the shards: it has partitions, inheritance or another owner. Remove "
+            "it from `referenceTables`, and drop the foreign keys that lead to it from sharded tables."
+        )
     if table is None:
         return
     if not relation.can_be_sharded:
@@ -67,12 +82,13 @@ def _table_obstacles(relation: Relation, table: Table | None) -> Iterator[Obstac
 
 
 def foreign_key_obstacles(
-    key: ForeignKey, sharded: Mapping[Name, Table], relations: Mapping[Name, Relation]
+    key: ForeignKey, sharded: Mapping[Name, Table], relations: Mapping[Name, Relation], pending: Collection[Name] = ()
 ) -> Iterator[Obstacle]:
     subject = f"The foreign key {key.name} from {label(key.table)} to {label(key.target)}"
     source = sharded.get(key.table)
     target = sharded.get(key.target)
     ends = [relations[name] for name in (key.table, key.target) if name in relations]
+    unchanged = [r for r in ends if r.name not in sharded and r.name not in pending]
     if target is not None and crosses_shards(key, sharded):
         if not (table := source or target).unenforced:
             message = (
@@ -80,7 +96,7 @@ def foreign_key_obstacles(
                 f"{table.name} to leave it out."
             )
             yield Obstacle(message, unenforced=(table.schema, table.name))
-    elif staying := [r for r in ends if r.kind == "local" and not r.can_be_reference and r.name not in sharded]:
+    elif staying := [r for r in unchanged if r.kind == "local" and not r.can_be_reference]:
         yield Obstacle(
             f"{subject} cannot be enforced, because {label(staying[0].name)} stays on the coordinator: it has "
             "partitions, inheritance or another owner. Shard it, or drop the foreign key."

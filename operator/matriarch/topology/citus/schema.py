@@ -1,16 +1,19 @@
-"""Decide how tables become sharded tables and reference tables, and what happens to their foreign keys. Pure."""
+"""Decide how tables get the kind that `layout.py` gives them, and what happens to their foreign keys. Pure."""
 
 from __future__ import annotations
 
 import re
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Literal, TypeAlias
 
 from matriarch.jobs.topology_spec import Table, Topology
 from matriarch.postgres.sql import literal, quote
+from matriarch.topology.citus.unenforced import placeholder_sql
 
 Name: TypeAlias = tuple[str, str]  # schema and table
+# Citus does not know a `local` table. It knows a `managed` one, whose rows are also only on the coordinator.
+Kind: TypeAlias = Literal["local", "managed", "reference", "sharded"]
 
 _UPDATE_CASCADE = re.compile(r"\bON\s+UPDATE\s+CASCADE\b", re.IGNORECASE)
 
@@ -20,7 +23,7 @@ class Relation:
     """A table on the coordinator."""
 
     name: Name
-    kind: Literal["local", "reference", "sharded"] = "local"
+    kind: Kind = "local"
     key: str | None = None
     columns: Mapping[str, str] = field(default_factory=dict)  # with their types
     unhashable: tuple[str, ...] = ()  # the columns that cannot be a shard key
@@ -28,7 +31,9 @@ class Relation:
     serials: tuple[tuple[str, str], ...] = ()  # the type and the sequence of each serial column
     can_be_reference: bool = True  # false with partitions or inheritance, or if another role owns it
     can_be_sharded: bool = True  # the same, but one level of partitions is allowed
-    unsupported: tuple[str, ...] = ()  # its objects that Citus refuses
+    triggers: tuple[str, ...] = ()  # those that Citus refuses on the shards
+    subquery_policies: tuple[str, ...] = ()
+    dependents: tuple[str, ...] = ()  # objects that would not follow if Citus replaced the table
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -42,6 +47,14 @@ class ForeignKey:
     partition: Name | None = None  # if only this partition of `table` has the key
 
 
+@dataclass(frozen=True, slots=True)
+class Rebuild:
+    """A statement with which Citus replaces a table. See `rebuild.py`."""
+
+    table: Name
+    sql: str
+
+
 def label(name: Name) -> str:
     return name[1] if name[0] == "public" else ".".join(name)
 
@@ -52,48 +65,31 @@ def sharded_tables(topology: Topology, relations: Sequence[Relation]) -> dict[Na
     return found | {(table.schema, table.name): table for table in topology.tables}
 
 
-def pending_tables(topology: Topology, relations: Sequence[Relation]) -> tuple[Name, ...]:
-    """Return the tables that are not yet as in the spec."""
-    sharded = sharded_tables(topology, relations)
-    return tuple(
-        r.name
-        for r in relations
-        if (r.key != sharded[r.name].key if r.name in sharded else r.kind == "local" and r.can_be_reference)
-    )
-
-
-def linked_tables(
-    pending: Sequence[Name], relations: Sequence[Relation], links: Sequence[tuple[Name, Name]]
-) -> tuple[Name, ...]:
-    """Return the pending tables that foreign keys connect with distributed ones, directly or through each other."""
-    distributed = {relation.name for relation in relations if relation.kind != "local"}
-    found: set[Name] = set()
-    while more := {name for link in links if (distributed | found) & set(link) for name in link} - found:
-        found |= more
-    return tuple(name for name in pending if name in found)
-
-
 def plan_statements(
-    topology: Topology, relations: Sequence[Relation], foreign_keys: Sequence[ForeignKey], tables: Collection[Name]
-) -> dict[str, list[str]]:
-    """Return the statements that distribute `tables` in one transaction, under a progress message for each part.
+    topology: Topology, relations: Sequence[Relation], foreign_keys: Sequence[ForeignKey], tables: Mapping[Name, Kind]
+) -> dict[str, Sequence[str | Rebuild]]:
+    """Return the statements that give `tables` their kinds in one transaction, by progress message.
 
     Foreign keys are dropped first and added last, so that the order of the tables does not matter.
     """
     sharded = sharded_tables(topology, relations)
-    chosen = [r for r in relations if r.name in tables]
-    affected = [
-        (f"ALTER TABLE {quote(*(key.partition or key.table))}", quote(key.name), adapt_foreign_key(key, sharded))
-        for key in foreign_keys
-        if key.table in tables or key.target in tables
-    ]
-    drops = [f"{alter} DROP CONSTRAINT {name}" for alter, name, _ in affected]
-    parts = {"Preparing the tables.": drops + [statement for r in chosen for statement in _copy_sequences(r)]}
+    chosen = [r for r in relations if tables.get(r.name, "local") != "local"]
+    affected = [key for key in foreign_keys if key.table in tables or key.target in tables]
+    drops = [f"ALTER TABLE {quote(*(k.partition or k.table))} DROP CONSTRAINT {quote(k.name)}" for k in affected]
+    sequences = [statement for relation in chosen for statement in _copy_sequences(relation)]
+    parts: dict[str, Sequence[str | Rebuild]] = {"Preparing the tables.": drops + sequences}
     for number, relation in enumerate(chosen, 1):
         message = f"Distributing {label(relation.name)}, table {number} of {len(chosen)}."
-        parts[message] = _convert(relation, sharded.get(relation.name), topology.buckets)
-    parts["Checking foreign keys."] = [f"{alter} ADD CONSTRAINT {name} {key}" for alter, name, key in affected if key]
+        parts[message] = _convert(relation, tables[relation.name], sharded.get(relation.name), topology.buckets)
+    parts["Checking foreign keys."] = [_add_foreign_key(key, sharded) for key in affected]
     return parts
+
+
+def _add_foreign_key(key: ForeignKey, sharded: Mapping[Name, Table]) -> str:
+    table = key.partition or key.table
+    if definition := adapt_foreign_key(key, sharded):
+        return f"ALTER TABLE {quote(*table)} ADD CONSTRAINT {quote(key.name)} {definition}"
+    return placeholder_sql(table=table, name=key.name, columns=key.columns, target=key.target)
 
 
 def _copy_sequences(relation: Relation) -> list[str]:
@@ -112,13 +108,16 @@ def _copy_sequences(relation: Relation) -> list[str]:
     ]
 
 
-def _convert(relation: Relation, table: Table | None, buckets: int) -> list[str]:
+def _convert(relation: Relation, kind: Kind, table: Table | None, buckets: int) -> list[str | Rebuild]:
     name = literal(quote(*relation.name))
+    if kind == "managed":
+        return [Rebuild(relation.name, f"SELECT pg_catalog.citus_add_local_table_to_metadata({name})")]
     free_space = f"SELECT pg_catalog.truncate_local_data_after_distributing_table({name})"
     if table is None:
         return [f"SELECT pg_catalog.create_reference_table({name})", free_space]
+    undistribute = Rebuild(relation.name, f"SELECT pg_catalog.undistribute_table({name})")
     return [
-        *([f"SELECT pg_catalog.undistribute_table({name})"] if relation.kind == "reference" else []),
+        *([] if relation.kind == "local" else [undistribute]),
         f"SET LOCAL citus.allow_unsafe_constraints = {table.unenforced}",
         f"SELECT pg_catalog.create_distributed_table({name}, {literal(table.key or '')}, shard_count := {buckets})",
         free_space,

@@ -1,10 +1,11 @@
 """Distribute the coordinator's tables as `schema.py` plans it.
 
-A deploy distributes its tables at its end. The controller does it for tables that were created otherwise.
+A deploy distributes its tables at its end. The controller does it in steps for tables that were created otherwise.
 """
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 import time
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence
@@ -17,8 +18,12 @@ from matriarch.jobs.topology_spec import Topology
 from matriarch.postgres.sql import literal, quote
 from matriarch.sql.sessions import Connection
 from matriarch.topology.citus.catalog import read_foreign_keys, read_relations
+from matriarch.topology.citus.ddl_guard import EXEMPT_SESSION
+from matriarch.topology.citus.hints import way_out
+from matriarch.topology.citus.layout import distribution_order, linked_tables, pending_tables
+from matriarch.topology.citus.rebuild import rebuild
 from matriarch.topology.citus.rules import NOT_SHARDABLE, coordinator_key_obstacles, find_obstacles, refusal
-from matriarch.topology.citus.schema import Name, label, linked_tables, pending_tables, plan_statements
+from matriarch.topology.citus.schema import ForeignKey, Name, Rebuild, label, plan_statements
 from matriarch.topology.engine import Journal, Members, Obstacle, Problem
 
 # Citus cannot mix parallel statements with changes to reference tables in one transaction.
@@ -28,6 +33,9 @@ COPY_REFERENCE_TABLES = "SELECT replicate_reference_tables('block_writes')"
 
 LARGEST_BYTES = 32 << 20  # Copying blocks writes, and the controller's statements are short.
 RETRY_SECONDS = 30
+STEP_SECONDS = 3.0  # After this, a step commits once it has finished the tables that foreign keys connect.
+SPLIT_SECONDS = 15.0  # After this, it commits even in the midst of such tables.
+STEP_TIMEOUT = 30.0  # The controller allows 40 s.
 
 TRANSIENT_ERRORS = (asyncpg.LockNotAvailableError, asyncpg.DeadlockDetectedError, asyncpg.PostgresConnectionError)
 
@@ -55,7 +63,7 @@ _SIZE = """
 class Distribution:
     tables: tuple[Name, ...] = ()
     obstacles: Sequence[Obstacle] = ()
-    statements: Mapping[str, list[str]] = field(default_factory=dict)  # by progress message
+    statements: Mapping[str, Sequence[str | Rebuild]] = field(default_factory=dict)  # by progress message
 
 
 async def read_distribution(
@@ -64,17 +72,18 @@ async def read_distribution(
     *,
     has_citus: bool = True,
     scan: bool = False,
-    only_linked: Sequence[tuple[Name, Name]] | None = None,
+    only_linked: Sequence[ForeignKey] | None = None,
 ) -> Distribution:
     """Return what is left to distribute. `scan` also searches the rows for missing shard keys.
 
     `only_linked` limits it to tables that are connected with distributed ones, by existing foreign keys or by these.
     """
     relations = await read_relations(session, topology, has_citus=has_citus)
-    tables = pending_tables(topology, relations)
     keys = await read_foreign_keys(session)
+    future_keys = [*keys, *(only_linked or ())]
+    tables = pending_tables(topology, relations, future_keys)
     if only_linked is not None:
-        tables = linked_tables(tables, relations, [*only_linked, *((key.table, key.target) for key in keys)])
+        tables = linked_tables(tables, relations, future_keys)
     obstacles = find_obstacles(topology, relations, keys, tables)
     if only_linked is None:
         obstacles += coordinator_key_obstacles(topology, relations, keys, tables)
@@ -86,7 +95,7 @@ async def read_distribution(
         query = f"SELECT 1 FROM {quote(*name)} WHERE {quote(key)} IS NULL LIMIT 1"  # noqa: S608
         if name in tables and await session.fetchval(_MAY_HAVE_NULLS, *name, key) and await session.fetch(query):
             obstacles.append(Obstacle(f"Table {label(name)} has rows whose key {key} is NULL. Give them a value."))
-    return Distribution(tables, obstacles, plan_statements(topology, relations, keys, tables))
+    return Distribution(tuple(tables), obstacles, plan_statements(topology, relations, keys, tables))
 
 
 async def distribute(session: Connection, plan: Distribution, progress: Callable[[str], None] = lambda _: None) -> None:
@@ -95,12 +104,16 @@ async def distribute(session: Connection, plan: Distribution, progress: Callable
         raise refusal(plan.obstacles)
     if not plan.tables:
         return
+    await session.execute(EXEMPT_SESSION)
     await session.execute("SET CONSTRAINTS ALL IMMEDIATE")  # A table with pending checks cannot be altered.
     async with without_row_security(session, plan.tables):
         for message, statements in plan.statements.items():
             progress(message)
             for statement in statements:
-                await session.execute(statement)
+                if isinstance(statement, Rebuild):
+                    await rebuild(session, statement)
+                else:
+                    await session.execute(statement)
 
 
 @contextlib.asynccontextmanager
@@ -124,7 +137,7 @@ async def set_deploying(coordinator: Connection, *, deploying: bool) -> None:
 
 
 async def distribute_new_tables(coordinator: Connection, members: Members, journal: Journal) -> Problem | None:
-    """Distribute small tables that were created outside a migration."""
+    """Take one step to distribute small tables that were created outside a migration."""
     topology = members.topology
     plan = await read_distribution(coordinator, topology)
     tables = plan.tables
@@ -137,22 +150,63 @@ async def distribute_new_tables(coordinator: Connection, members: Members, journ
     if plan.obstacles:
         return Problem(NOT_SHARDABLE, str(refusal(plan.obstacles)), needs_user=True)
     failure = journal.data.get("distributionFailure") if tables else None
+    slow = f"Distributing {names} blocks writes for long. To do it, deploy a migration; it can be empty."
+    if failure and failure["message"] == slow:  # Another attempt would only block them again.
+        return Problem("TableNotDistributed", slow, needs_user=True)
+    remaining = 0
     if tables and (failure is None or not 0 <= time.time() - failure["at"] < RETRY_SECONDS):
         if await coordinator.fetchval(_SIZE, [quote(*name) for name in tables]) > LARGEST_BYTES:
-            message = f"Distributing {names} blocks writes for long. To do it, deploy a migration; it can be empty."
-            return Problem("TableNotDistributed", message, needs_user=True)
+            return Problem("TableNotDistributed", slow, needs_user=True)
         try:
             await coordinator.execute(COPY_REFERENCE_TABLES)
             # The owner does the work, because copying rows can run functions that the owner wrote.
-            async with members.connect(topology.members[0], as_owner=True) as session, session.transaction():
-                await session.execute(f"SET LOCAL lock_timeout = '1s'; {SEQUENTIAL}")
-                await distribute(session, await read_distribution(session, topology))
+            async with members.connect(topology.members[0], as_owner=True) as session:
+                remaining = await _commit_step(session, topology)
             failure = None
         except TRANSIENT_ERRORS:
             return Problem("TableNotDistributed", f"Distributing {names} waits for a lock or a shard.")
+        except (_StepTimeoutError, asyncpg.QueryCanceledError):
+            failure = {"at": time.time(), "message": slow}
         except asyncpg.PostgresError as error:
-            failure = {"at": time.time(), "message": f"Citus cannot distribute {names}: {safe_error_text(error)}."}
+            message = f"Citus cannot distribute {names}: {safe_error_text(error)}{way_out(error)}."
+            failure = {"at": time.time(), "message": message}
     if failure != journal.data.get("distributionFailure"):
         journal.data["distributionFailure"] = failure
         await journal.save()
-    return Problem(NOT_SHARDABLE, failure["message"], needs_user=True) if failure else None
+    if failure:
+        reason = "TableNotDistributed" if failure["message"] == slow else NOT_SHARDABLE
+        return Problem(reason, failure["message"], needs_user=True)
+    return Problem("TableNotDistributed", f"Distributing tables: {remaining} left.") if remaining else None
+
+
+class _StepTimeoutError(Exception):
+    """A session would report a TimeoutError as a lost connection."""
+
+
+async def _commit_step(session: Connection, topology: Topology) -> int:
+    try:
+        async with session.transaction(), asyncio.timeout(STEP_TIMEOUT):
+            await session.execute("SET LOCAL lock_timeout = '1s'")
+            await session.execute(SEQUENTIAL)
+            return await _distribute_some(session, topology)
+    except TimeoutError as error:
+        raise _StepTimeoutError from error
+
+
+async def _distribute_some(session: Connection, topology: Topology) -> int:
+    """Distribute at least one table, and more while there is time. Return how many are left."""
+    started = time.monotonic()
+    relations = await read_relations(session, topology)
+    keys = await read_foreign_keys(session)
+    pending = pending_tables(topology, relations, keys)
+    if obstacles := find_obstacles(topology, relations, keys, pending):
+        raise refusal(obstacles)
+    for group in distribution_order(pending, relations, keys):
+        for batch in group:
+            kinds = {name: pending.pop(name) for name in batch}
+            await distribute(session, Distribution(batch, (), plan_statements(topology, relations, keys, kinds)))
+            if time.monotonic() - started > SPLIT_SECONDS:
+                return len(pending)
+        if time.monotonic() - started > STEP_SECONDS:
+            break
+    return len(pending)

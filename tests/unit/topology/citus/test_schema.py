@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 import pytest
 
 from matriarch.jobs.topology_spec import Table, Topology
+from matriarch.topology.citus.layout import distribution_order, linked_tables, pending_tables, target_kinds
 from matriarch.topology.citus.rules import find_obstacles, foreign_key_obstacles
-from matriarch.topology.citus.schema import ForeignKey, Relation, adapt_foreign_key, linked_tables, pending_tables
+from matriarch.topology.citus.schema import ForeignKey, Relation, adapt_foreign_key
 
 CASCADE = "ON DELETE CASCADE ON UPDATE CASCADE"
 NO_ACTION = "ON DELETE CASCADE ON UPDATE NO ACTION"
@@ -60,7 +63,7 @@ def test_a_foreign_key_across_shards_is_refused(foreign_key: ForeignKey) -> None
     ],
 )
 def test_a_table_that_cannot_be_sharded_is_refused(relation: Relation) -> None:
-    assert len(find_obstacles(TOPOLOGY, [relation], [], pending_tables(TOPOLOGY, [relation]))) == 1
+    assert len(find_obstacles(TOPOLOGY, [relation], [], pending_tables(TOPOLOGY, [relation], []))) == 1
 
 
 def test_only_new_tables_are_converted() -> None:
@@ -72,8 +75,40 @@ def test_only_new_tables_are_converted() -> None:
         Relation(name=("public", "loose"), columns={"id": "text", "project": "text"}, unique_keys=(("id",),)),
         Relation(name=("other", "file")),
     ]
-    loose, file = pending = pending_tables(TOPOLOGY, relations)
-    assert pending == (("public", "loose"), ("other", "file"))
-    assert linked_tables(pending, relations, [(file, loose)]) == ()
-    assert linked_tables(pending, relations, [(loose, ("public", "user"))]) == (loose,)
-    assert linked_tables(pending, relations, [(file, loose), (loose, ("public", "user"))]) == pending
+    pending = pending_tables(TOPOLOGY, relations, [])
+    assert pending == {("public", "loose"): "sharded", ("other", "file"): "reference"}
+    to_loose = replace(key("file", "x", "loose"), table=("other", "file"))
+    to_user = key("loose", "x", "user")
+    assert linked_tables(pending, relations, [to_loose]) == {}
+    assert linked_tables(pending, relations, [to_user]) == {("public", "loose"): "sharded"}
+    assert linked_tables(pending, relations, [to_loose, to_user]) == pending
+
+
+def test_unlisted_tables_get_the_least_restricted_kind_that_enforces_their_keys() -> None:
+    topology = replace(TOPOLOGY, unlisted_tables="coordinator", reference_tables=(Table(name="country"),))
+    keys = [
+        key("project", "x", "user"),
+        key("user", "x", "company"),
+        replace(key("user", "x", "avatar"), definition="ON DELETE RESTRICT"),
+        key("session", "x", "user"),
+        key("session", "x", "device"),
+        key("star", "x", "loose"),
+        key("job", "x", "queue"),
+    ]
+    by_kind = {
+        "sharded": ("project", "loose"),
+        "reference": ("user", "company", "country"),
+        "managed": ("avatar", "session", "device"),
+        "local": ("star", "job", "queue"),
+    }
+    expected = {("public", name): kind for kind, names in by_kind.items() for name in names}
+    assert target_kinds(topology, [Relation(name=name) for name in expected], keys) == expected
+    converted = [Relation(name=name, kind=kind) for name, kind in expected.items()]
+    assert target_kinds(topology, converted, []) == expected
+
+
+def test_referenced_tables_are_distributed_first_and_cycles_together() -> None:
+    relations = [Relation(name=("public", name), kind="managed" if name in "ef" else "local") for name in "abcdef"]
+    keys = [key(table, "x", target) for table, target in ("ab", "bc", "cb", "cd", "ef")]
+    groups = distribution_order([relation.name for relation in relations], relations, keys)
+    assert [["".join(name for _, name in batch) for batch in group] for group in groups] == [["d", "bc", "a"], ["ef"]]

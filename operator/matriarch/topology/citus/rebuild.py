@@ -1,0 +1,96 @@
+"""Keep what Citus loses when it replaces a table, to manage it or to change its distribution.
+
+Citus restarts or refuses identity columns, drops comments, and recreates dependent views from their queries alone.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from matriarch.postgres.sql import quote
+from matriarch.sql.sequences import read_positions, read_sequences, set_positions_sql
+from matriarch.sql.sessions import Connection
+from matriarch.topology.citus.schema import Rebuild
+
+_IDENTITIES = """
+    SELECT seqrelid, format('ALTER TABLE %s ALTER %I DROP IDENTITY', attrelid::regclass, attname) AS drop,
+           format('ALTER TABLE %s ALTER %I ADD GENERATED %s AS IDENTITY '
+                  '(SEQUENCE NAME %s START %s INCREMENT %s MINVALUE %s MAXVALUE %s CACHE %s %s)',
+                  attrelid::regclass, attname, CASE attidentity WHEN 'a' THEN 'ALWAYS' ELSE 'BY DEFAULT' END,
+                  seqrelid::regclass, seqstart, seqincrement, seqmin, seqmax, seqcache,
+                  CASE WHEN seqcycle THEN 'CYCLE' END) AS add
+    FROM pg_attribute JOIN pg_sequence ON seqrelid = pg_get_serial_sequence($1, attname)::regclass
+    WHERE attrelid = $1::text::regclass AND attidentity <> '' AND NOT attisdropped
+"""
+# The statement that creates each property of the table and its dependent relations, and for a grant its opposite.
+_PROPERTIES = """
+    WITH RECURSIVE family (oid) AS (
+        SELECT $1::text::regclass::oid
+        UNION
+        SELECT dependent FROM family, LATERAL (
+            SELECT coalesce(r.ev_class, k.conindid, objid) AS dependent FROM pg_depend
+            LEFT JOIN pg_rewrite r ON classid = 'pg_rewrite'::regclass AND r.oid = objid
+            LEFT JOIN pg_constraint k ON classid = 'pg_constraint'::regclass AND k.oid = objid AND contype <> 'f'
+            WHERE refclassid = 'pg_class'::regclass AND refobjid = family.oid
+              AND (classid = 'pg_class'::regclass OR r.oid IS NOT NULL OR k.conindid <> 0) OFFSET 0) d
+    ), relations AS (
+        SELECT oid, relkind, relowner, relacl FROM pg_class WHERE oid = ANY (ARRAY(TABLE family))
+    ), privileges AS (
+        SELECT oid, relowner, relacl AS acl, '' AS columns FROM relations
+        UNION ALL
+        SELECT oid, relowner, attacl, format('(%I)', attname)
+        FROM relations JOIN pg_attribute ON attrelid = oid WHERE NOT attisdropped
+    )
+    SELECT 1 AS position, pg_get_indexdef(indexrelid) AS add, NULL AS drop
+    FROM relations JOIN pg_index ON indrelid = oid WHERE relkind = 'm'
+    UNION ALL
+    SELECT 1, pg_get_triggerdef(t.oid), NULL FROM relations r JOIN pg_trigger t ON tgrelid = r.oid WHERE relkind = 'v'
+    UNION ALL
+    SELECT 1, pg_get_ruledef(w.oid), NULL FROM relations r JOIN pg_rewrite w ON ev_class = r.oid WHERE ev_type <> '1'
+    UNION ALL
+    SELECT 1, format('ALTER VIEW %s ALTER %I SET DEFAULT %s', r.oid::regclass, attname, pg_get_expr(adbin, r.oid)), NULL
+    FROM relations r JOIN pg_attrdef ON adrelid = r.oid JOIN pg_attribute ON (attrelid, attnum) = (adrelid, adnum)
+    WHERE relkind = 'v'
+    UNION ALL
+    SELECT 2, format('COMMENT ON %s %s IS %L', CASE objsubid WHEN 0 THEN type ELSE 'COLUMN' END, identity, description),
+           NULL
+    FROM relations JOIN pg_description ON objoid = oid AND classoid = 'pg_class'::regclass,
+         pg_identify_object(classoid, objoid, objsubid)
+    UNION ALL
+    SELECT 2, format('GRANT %s TO %s %s', privilege, recipient, CASE WHEN is_grantable THEN 'WITH GRANT OPTION' END),
+           format('REVOKE %s FROM %s', privilege, recipient)
+    FROM privileges, aclexplode(acl), format('%s %s ON %s', privilege_type, columns, oid::regclass) privilege,
+         coalesce(nullif(grantee, 0)::regrole::text, 'PUBLIC') recipient
+    WHERE grantee <> relowner
+    ORDER BY 1
+"""
+
+
+async def rebuild(session: Connection, statement: Rebuild) -> None:
+    """Run the statement in the caller's transaction."""
+    table = quote(*statement.table)
+    await _on_coordinator(session, [f"LOCK {table}"])  # No insert may use the sequences from here on.
+    properties = await session.fetch(_PROPERTIES, table)
+    identities = await session.fetch(_IDENTITIES, table)
+    sequences = await read_sequences(session, "c.oid = ANY ($1::oid[])", [row["seqrelid"] for row in identities])
+    positions = await read_positions(session, sequences)
+
+    await _on_coordinator(session, (row["drop"] for row in identities))
+    await session.execute(statement.sql)
+    await _on_coordinator(session, (row["add"] for row in identities))
+    await session.execute(set_positions_sql(positions))
+
+    # Default privileges can also have given the new relations more than the old ones had.
+    for row in await session.fetch(_PROPERTIES, table):
+        if row["drop"] and row not in properties:
+            await session.execute(row["drop"])
+    kept = await session.fetch(_PROPERTIES, table) if properties else []
+    await _on_coordinator(session, (row["add"] for row in properties if row not in kept))
+
+
+async def _on_coordinator(session: Connection, statements: Iterable[str]) -> None:
+    """Keep Citus from refusing the statements, or passing them on to the shards."""
+    if script := ";".join(statements):
+        await session.execute(
+            f"SET citus.enable_ddl_propagation = off; {script}; SET citus.enable_ddl_propagation = on"
+        )
