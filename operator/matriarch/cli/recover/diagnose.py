@@ -127,6 +127,7 @@ def read_cluster(cluster: Object) -> Cluster:
     objectives = status.get("objectives") or {}
     since = available.get("lastTransitionTime") if available.get("status") == "False" else None
     annotations = cluster["metadata"].get("annotations") or {}
+    password_sources = names.password_sources(cluster)
     return Cluster(
         uid=cluster["metadata"]["uid"],
         sqlite=spec.get("engine") == "sqlite",
@@ -147,6 +148,8 @@ def read_cluster(cluster: Object) -> Cluster:
         demoted=bool(status.get("demotionToken")) and not is_true(cluster, "FollowsSource"),
         client_service=annotations.get(CLIENT_SERVICE, ""),
         client_dns_name=annotations.get(CLIENT_DNS_NAME, ""),
+        app_secret=names.app_secret(cluster["metadata"]["name"], password_sources),
+        password_sources=tuple(sorted(password_sources)),
         archive_store=archive.get("store") or (automatic.get("store", "") if automatic.get("proven") else ""),
         system_identifier=status.get("systemIdentifier") or "",
         client_access=client_access(cluster),

@@ -79,6 +79,10 @@ class Cluster:
     demoted: bool = False
     client_service: str = ""
     client_dns_name: str = ""
+    app_secret: str = ""
+    """The generated Secret with the application's credentials."""
+    password_sources: tuple[str, ...] = ()
+    """The Secrets that `spec.passwords` names."""
     archive_store: str = ""
     """The store with archived WAL, or with the shipped changes of SQLite."""
     system_identifier: str = ""

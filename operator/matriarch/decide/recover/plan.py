@@ -202,3 +202,6 @@ def _ransomware(request: Request, diagnosis: Diagnosis, draft: _Draft) -> None:
         )  # only now, because the restore needs its last WAL archived
     draft.follow_up.append(f"Look for unknown roles, functions, event triggers and scheduled jobs in {copy}.")
     draft.follow_up.append("Change the stores' credentials. Keep the backup keys: all stored backups need them.")
+    if cluster is not None and cluster.password_sources:
+        sources = " and ".join(cluster.password_sources)
+        draft.follow_up.append(f"Change the passwords in {sources} before you set spec.passwords on {copy}.")

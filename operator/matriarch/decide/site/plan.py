@@ -41,6 +41,12 @@ def plan_switchover(request: Request, diagnosis: Diagnosis) -> Plan:
         raise Refused(f"{name} is not ready, or receives no WAL. See `matriarch status {name}`.", reason="NotFollowing")
     at_peer = {"peer": asdict(peer.address)}
     routing = _routing(request, diagnosis, cluster, at_peer)
+    warnings = ["Writes stop from the demotion until the promotion. Pause any GitOps tool that manages spec.replica."]
+    if cluster.password_sources:
+        warnings.append(
+            f"{name} applies its own spec.passwords when it is promoted. Check that clients have the passwords in "
+            f"{' and '.join(cluster.password_sources)}."
+        )
     return Plan(
         findings=(_describe(peer), f"{name} is a replica cluster of {cluster.replica_of}."),
         steps=(
@@ -52,10 +58,8 @@ def plan_switchover(request: Request, diagnosis: Diagnosis) -> Plan:
         ),
         serving_cluster=name,
         since=diagnosis.now,
-        warnings=(
-            "Writes stop from the demotion until the promotion. Pause any GitOps tool that manages spec.replica.",
-        ),
-        follow_up=_follow_up(name, routed=bool(routing)),
+        warnings=tuple(warnings),
+        follow_up=_follow_up(name, cluster, routed=bool(routing)),
         rto_objective=cluster.rto_objective or source.rto_objective,
         rpo_objective=cluster.rpo_objective or source.rpo_objective,
     )
@@ -77,7 +81,7 @@ def plan_failover(request: Request, diagnosis: Diagnosis) -> Plan:
         fence = [RecoveryStep(Action.FENCE_SITE, peer.address.name, at_peer)] if source.has_source else []
     routing = _routing(request, diagnosis, cluster, at_peer)
     last = f"after {cluster.last_commit}" if cluster.last_commit else f"that {name} has not received"
-    follow_up = _follow_up(name, routed=bool(routing))
+    follow_up = _follow_up(name, cluster, routed=bool(routing))
     if not at_peer:
         follow_up += ("When the first site returns, demote it and redirect its clients (docs/backup/second-site.md).",)
     return Plan(
@@ -150,8 +154,8 @@ def _routing(
     return [RecoveryStep(Action.ROUTE_CLIENTS, request.cluster, details)] if service or dns_name else []
 
 
-def _follow_up(name: str, *, routed: bool) -> tuple[str, ...]:
-    clients = f"Clients need the password and the CA in the Secret {name}-app."
+def _follow_up(name: str, cluster: Cluster, *, routed: bool) -> tuple[str, ...]:
+    clients = f"Clients need the password and the CA in the Secret {cluster.app_secret}."
     return (
         clients if routed else f"Point the clients at {name}-rw. {clients}",
         f"Check that {name} has backup stores and BackupSchedules, and update spec.replica in Git.",

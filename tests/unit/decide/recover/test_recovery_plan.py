@@ -207,3 +207,8 @@ def test_recovery_time_runs_from_the_outage_until_clients_are_served() -> None:
 def test_restore_loss(target: object, status: object, seconds: int | None) -> None:
     restore = {"metadata": {"creationTimestamp": NOW.isoformat()}, "spec": {"recoveryTarget": target}, "status": status}
     assert restore_loss(restore) == seconds
+
+
+def test_recovery_from_an_attack_names_the_secrets_with_old_passwords() -> None:
+    made = plan("ransomware", orders(password_sources=("orders-db",)), before=NOW - HOUR)
+    assert any("orders-db" in advice for advice in made.follow_up)

@@ -9,6 +9,7 @@ from typing import Any
 
 import pytest
 
+from matriarch.cli.recover.diagnose import read_cluster
 from matriarch.common.errors import Refused
 from matriarch.decide.recover.diagnosis import Cluster, Diagnosis, Peer, Request, Scenario, SiteAddress
 from matriarch.decide.recover.plan import plan_recovery
@@ -90,3 +91,14 @@ def test_refusals(planner: Planner, cluster: Cluster | None, peer: Peer, options
 )
 def test_external_name(host: str, name: str | None) -> None:
     assert external_name(host) == name
+
+
+@pytest.mark.parametrize(("own", "generated"), [("mine", "orders-app"), ("orders-app", "orders-app-connection")])
+def test_clients_are_sent_to_the_generated_secret(own: str, generated: str) -> None:
+    spec = {"passwords": {"owner": {"secretKeyRef": {"name": own}}}}
+    found = read_cluster({"metadata": {"name": "orders", "uid": "west"}, "spec": spec})
+    cluster = replace(found, replica_of="east", ready=True, follows_source=True)
+    switchover = plan(plan_switchover, cluster, east())
+    assert own in switchover.warnings[-1]
+    for made in (switchover, plan(plan_failover, cluster, SILENT)):
+        assert f"Secret {generated}." in made.follow_up[0]
