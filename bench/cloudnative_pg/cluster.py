@@ -76,7 +76,9 @@ class CloudNativePG:
             if not pods or not all(map(holds_ready, pods)):
                 return None
             found = self.kubectl.need(KIND, self.name, self.namespace)
-            if found["status"].get("phase") != _HEALTHY or len(pods) != found["spec"]["instances"]:
+            status = found["status"]
+            switching = status.get("currentPrimary") != status.get("targetPrimary")
+            if switching or status.get("phase") != _HEALTHY or len(pods) != found["spec"]["instances"]:
                 return None
             # A replica is ready before it streams.
             return found if int(self.as_superuser(_STREAMING)) == len(pods) - 1 else None

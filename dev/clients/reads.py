@@ -57,7 +57,8 @@ def resources(groups: list[Object]) -> dict[str, Resource]:
                 resource = Resource(
                     api_version, one["resource"], one["responseKind"]["kind"], one["scope"] == "Namespaced"
                 )
-                for name in (one["resource"], resource.kind.lower(), *one.get("shortNames", ())):
+                qualified = f"{one['resource']}.{group['metadata'].get('name', '')}"
+                for name in (one["resource"], qualified, resource.kind.lower(), *one.get("shortNames", ())):
                     known.setdefault(name, resource)
     return known
 

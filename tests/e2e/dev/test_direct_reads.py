@@ -11,14 +11,14 @@ from dev.clients import reads
 from dev.clients.kubectl import Kubectl, KubectlError
 
 if TYPE_CHECKING:
-    from dev.clusters.cluster import Ground
+    from dev.clusters.cluster import KubeCluster
 
 
 @pytest.fixture
-def direct(ground: Ground) -> reads.Reads:
-    if ground.nodes is None:
+def direct(kube_cluster: KubeCluster) -> reads.Reads:
+    if kube_cluster.nodes is None:
         pytest.skip("only the local Kubernetes is read without kubectl")
-    return reads.of(ground.kubeconfig)
+    return reads.of(kube_cluster.kubeconfig)
 
 
 @pytest.mark.parametrize(
@@ -27,6 +27,7 @@ def direct(ground: Ground) -> reads.Reads:
         ("service", "kubernetes", None),
         ("svc", "kubernetes", "default"),
         ("EndpointSlice", "kubernetes", "default"),
+        ("endpointslices.discovery.k8s.io", "kubernetes", "default"),
         ("namespaces", "default", "ignored"),
     ],
 )
