@@ -15,12 +15,10 @@ spec:
     mode: multi-primary
     multiPrimary:
       writers: 2
-      # Only tables with a second unique key need an entry.
+      # Only this writer may change tables with a second unique key, such as User with its email address.
+      # Give the application the key home-uri of the Secret codepal-app, which leads to it.
+      homeWriter: w1
       tables:
-        # Two users could register the same email address. Write these tables through the Service codepal-w1-rw.
-        - {name: User, homeWriter: w1}
-        - {name: Account, homeWriter: w1}
-        - {name: ProjectMember, homeWriter: w1}
         # Random tokens never collide, so every writer may create them.
         - {name: Session, uniqueKeys: random}
         - {name: APIKey, uniqueKeys: random}

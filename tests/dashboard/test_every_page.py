@@ -41,6 +41,14 @@ async def test_every_page_opens_beside_all_samples_and_their_events(api: Api) ->
     assert [kind for kind in kinds if f"{kind}/sample-" not in pages["events"]] == ["DatabaseCluster"]
 
 
+async def test_an_application_is_led_to_the_home_writer(api: Api) -> None:
+    hosts = {"home": "orders-home.shop.svc", "write": "orders-rw.shop.svc"}
+    await api.set_status(endpoints={**hosts, "secret": "orders-app"})
+    page = (await visit(api, "home"))["connect"]
+    assert "key: home-uri" in page
+    assert page.index(hosts["home"]) < page.index(hosts["write"])
+
+
 async def test_without_a_primary_every_page_is_read_from_a_replica(api: Api) -> None:
     # orders-3 is asked first, but has lost its Pod. Only orders-1 has a certificate for query text.
     survivor = {**instances()[0], "role": "replica", "ready": False}

@@ -13,10 +13,16 @@ SERVES_LABEL = "topology.matriarch.dev/serves"
 """On the members that get the parent's clients, and on their Pods."""
 CONVERTING = "matriarch.dev/converting"
 """The annotation of a parent that gets no clients yet, with the name of the Restore that is converting its data."""
+NEEDS_CITUS_IMAGE = "topology.matriarch.dev/needs-citus-image"
+"""The annotation of a member that runs the operator's Citus image unless it has `spec.image`."""
 
 
 def home_service(parent: str) -> str:
     return f"{parent}-home"
+
+
+def home_host(parent: str, namespace: str) -> str:
+    return f"{home_service(parent)}.{namespace}.svc"
 
 
 def members(cluster: Mapping[str, Any]) -> list[dict[str, Any]]:

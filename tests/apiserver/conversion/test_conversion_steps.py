@@ -127,6 +127,8 @@ async def test_the_service_follows_the_engine_and_the_status_waits_for_the_clien
     await world.create(replication=WRITERS)
     assert await routed_and_reported() == ("orders-w1", "w1")
     assert "@orders-home." in pki.text(await world.get("Secret", "orders-app"), "home-uri")
+    assert "@orders-rw." in pki.text(await world.get("Secret", "orders-app"), "uri")
+    assert (await world.status())["endpoints"]["home"] == f"orders-home.{world.namespace}.svc"
     with pytest.raises(Refused):
         await move_home(world.kube, await world.resource(), "w3", 1)
     await world.change(replication={"multiPrimary": {"homeWriter": "w2"}})

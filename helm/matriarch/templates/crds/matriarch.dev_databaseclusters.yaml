@@ -4356,6 +4356,9 @@ spec:
                   description: Host names within the Kubernetes cluster.
                   type: object
                   properties:
+                    home:
+                      description: The `homeWriter` of a multi-primary cluster. Applications should use it instead of `write`.
+                      type: string
                     write:
                       description: The primary.
                       type: string

@@ -105,6 +105,8 @@ class Effective(Model):
 class Endpoints(Model):
     """Host names within the Kubernetes cluster."""
 
+    home: str | None = None
+    """The `homeWriter` of a multi-primary cluster. Applications should use it instead of `write`."""
     write: str | None = None
     """The primary."""
     read: str | None = None

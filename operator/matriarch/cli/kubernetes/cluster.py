@@ -30,6 +30,7 @@ from matriarch.kube.client import Kube, Object
 from matriarch.kube.current_status import list_leases, with_current_status
 from matriarch.kube.errors import Conflict, Forbidden, NotFound
 from matriarch.repository import records
+from matriarch.resources.homes import homes
 from matriarch.resources.members import members, total_instances
 from matriarch.resources.names import RESTART
 
@@ -195,6 +196,10 @@ def render_status(obj: Object, now: datetime) -> str:
     ]
     leader = state.get("primary") or (state.get("replica") or {}).get("designatedPrimary")
     stale = stale_status.is_stale(obj)
+    lines += [
+        f"home        {home.cluster}   connect to {home.host}   Secret {home.secret}, key {home.uri_key}"
+        for home in homes(obj)
+    ]
     lines += _member_lines(state.get("topology") or {}, stale=stale)
     for each in () if members(obj) else state.get("instanceStatuses") or ():
         role = each.get("role") or "none"

@@ -26,6 +26,7 @@ from matriarch.common.errors import MatriarchError, Refused
 from matriarch.kube.client import Object
 from matriarch.kube.current_status import with_current_status
 from matriarch.postgres.conninfo import pgpass_field
+from matriarch.resources.homes import homes
 from matriarch.resources.names import app_secret, password_sources
 
 # These variables would send psql elsewhere, or override the password or the TLS settings.
@@ -119,6 +120,11 @@ def connect(
                 show(login.url(bound, ca_file))
             sys.stdout.flush()
             note(printable(f"{HOST}:{bound} leads to the {tunnel.role} of {name}, now {tunnel.pod}. Ctrl-C closes it."))
+            for home in homes(cluster):
+                note(
+                    f"Only {home.cluster} may change the tables whose home it is. In Kubernetes, connect to "
+                    f"{home.host}, with the key {home.uri_key} of the Secret {home.secret}."
+                )
             if ca_file is None:
                 note("The URL does not verify the certificate. For node-postgres, append &uselibpqcompat=true.")
             if not show_password:

@@ -1,7 +1,8 @@
 """A local port that leads to a cluster's current primary, or to a replica.
 
 Each client gets a port-forward of its own, so the end of one connection cannot affect another. The destination comes
-from the EndpointSlices of the cluster's Services, which the agents update even while the operator is down.
+from the EndpointSlices of the cluster's Services, which the agents update even while the operator is down. A cluster
+with members has no EndpointSlices of those names, so its coordinator's or its writers' are used.
 """
 
 from __future__ import annotations
@@ -18,6 +19,7 @@ from matriarch.cli.terminal import note, printable
 from matriarch.common.errors import MatriarchError, Refused, Unavailable
 from matriarch.kube.errors import Forbidden
 from matriarch.kube.portforward import PortStream
+from matriarch.resources.homes import client_members
 
 HOST = "127.0.0.1"
 MAX_CONNECTIONS = 100
@@ -139,7 +141,15 @@ class Tunnel:
             await asyncio.sleep(RETRY_SECONDS)
 
     async def _routed_pods(self) -> list[str]:
-        service = f"{self._cluster}-{'ro' if self._replica else 'rw'}"
+        if pods := await self._pods_of(self._cluster):
+            return pods
+        cluster = await self._kube.get("DatabaseCluster", self._namespace, self._cluster)
+        for member in client_members(cluster) if cluster else ():
+            pods += await self._pods_of(member)
+        return pods
+
+    async def _pods_of(self, cluster: str) -> list[str]:
+        service = f"{cluster}-{'ro' if self._replica else 'rw'}"
         found = await self._kube.get("EndpointSlice", self._namespace, service) or {}
         return [each["targetRef"]["name"] for each in found.get("endpoints") or () if each.get("targetRef")]
 

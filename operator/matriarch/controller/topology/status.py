@@ -17,6 +17,7 @@ from matriarch.decide.topology.readiness import MemberFacts, TopologyFacts, topo
 from matriarch.decide.verdict import Readiness, Verdict
 from matriarch.kube.client import Object
 from matriarch.resources import names
+from matriarch.resources.members import home_host
 from matriarch.topology.engine import Outcome
 
 _VOLATILE = frozenset(
@@ -44,6 +45,7 @@ async def report(view: TopologyView, journal: StoredJournal, outcome: Outcome, e
         **common_status(view.resource, phase(verdict), wanted, view.now),
         **_from_members(view, facts.members),
         "endpoints": {
+            **({"home": home_host(b.name, b.namespace)} if view.multi_primary.home_writer else {}),
             "write": names.write_host(b.name, b.namespace),
             "read": names.read_host(b.name, b.namespace),
             "any": f"{b.name}-r.{b.namespace}.svc",

@@ -6,6 +6,7 @@ import { emptyState } from "../components/states.js";
 import { h } from "../core/dom.js";
 
 const SERVICES = [
+  { purpose: "home", target: "The home writer", key: "home-uri" },
   { purpose: "write", target: "The primary", key: "uri" },
   { purpose: "pooledWrite", target: "The primary, through the pooler", key: "pooler-uri" },
   { purpose: "read", target: "The replicas" },
@@ -24,7 +25,7 @@ export function connectPage({ cluster, overview: { summary, replication, endpoin
   return [
     section(
       "From an application",
-      codeBlock("container settings", environment(connection)),
+      codeBlock("container settings", environment(connection, endpoints.home ? "home-uri" : "uri")),
       h("p.prose", "Use TLS, with the Secret's `ca.crt`. Node.js drivers need it as `ssl: {ca}`."),
       facts([
         ["Secret", connection.secret],
@@ -41,10 +42,10 @@ export function connectPage({ cluster, overview: { summary, replication, endpoin
   ];
 }
 
-function environment({ secret }) {
+function environment({ secret }, key = "uri") {
   return `env:
   - name: DATABASE_URL
-    valueFrom: {secretKeyRef: {name: ${secret}, key: uri}}`;
+    valueFrom: {secretKeyRef: {name: ${secret}, key: ${key}}}`;
 }
 
 function serviceList(endpoints) {
