@@ -68,7 +68,8 @@ def values(images: Mapping[str, str]) -> dict[str, Any]:
     """Return the chart's values for the image names from `KubeCluster.load_images`."""
     repository, _, tag = images["operator"].rpartition(":")
     postgres = {"17": images["postgres"]} | ({"18": images["postgres-18"]} if "postgres-18" in images else {})
-    return {"image": {"repository": repository, "tag": tag}, "postgres": {"images": postgres}}
+    citus = {"citus": {"image": images["postgres-citus"]}} if "postgres-citus" in images else {}
+    return {"image": {"repository": repository, "tag": tag}, "postgres": {"images": postgres}, **citus}
 
 
 def active_operator(kubectl: Kubectl, namespace: str = NAMESPACE) -> str:

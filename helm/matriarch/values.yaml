@@ -17,6 +17,11 @@ postgres:
     "17": ""
     "18": ""
 
+citus:
+  # The image of PostgreSQL 17 for sharded clusters with `engine: citus`. Default: the one that `make release CITUS=1`
+  # published with this chart, unless postgres.images names your own image for 17.
+  image: ""
+
 litestream:
   # The image from which SQLite clusters with spec.backup.shipping copy Litestream 0.5.18 or later. It needs `cp`, so
   # the -scratch tags do not work.

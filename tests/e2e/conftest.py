@@ -13,8 +13,10 @@ from bench.history.keep import PodLogs
 from dev.clients.kubectl import Kubectl
 from dev.clients.product import Cluster
 from dev.clusters import cluster, install
+from dev.containers import images
 from dev.host import STATE, DevError, lock
 from tests.e2e.fixtures import Operator, artifacts, namespace, orders, pytest_runtest_makereport
+from tests.topology.citus.bank import IMAGE_VARIABLE, citus_image
 
 __all__ = ["artifacts", "namespace", "orders", "pytest_runtest_makereport"]
 
@@ -60,11 +62,19 @@ def protocol_check(kube_cluster: cluster.KubeCluster, orders: Cluster, artifacts
 @pytest.fixture(scope="session")
 def operator(kube_cluster: cluster.KubeCluster, kubectl: Kubectl, name_of_18: str) -> Operator:
     """The operator, built from the working tree and installed with its chart."""
+    on_demand = {"postgres-18": name_of_18, "postgres-citus": os.environ.get(IMAGE_VARIABLE, "")}
     with lock(STATE / f"install-{NAME}.lock"):  # every parallel test worker runs this fixture
-        install.Helm(kube_cluster.kubeconfig).install(
-            install.values(kube_cluster.load_images() | {"postgres-18": name_of_18})
-        )
+        install.Helm(kube_cluster.kubeconfig).install(install.values(kube_cluster.load_images() | on_demand))
     return Operator(kubectl)
+
+
+@pytest.fixture(scope="session")
+def citus(kube_cluster: cluster.KubeCluster, operator: Operator) -> None:
+    """Put the chart's Citus image on every node, so that clusters can have `engine: citus`."""
+    image = images.archived(citus_image())
+    with lock(STATE / f"install-{NAME}.lock"):
+        images.export(image)
+        kube_cluster.load(image)
 
 
 @pytest.fixture(scope="session")

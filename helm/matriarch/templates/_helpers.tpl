@@ -75,6 +75,19 @@ writes images.txt. Digests in values.yaml would override a user's own tag, and o
 {{- end }}
 {{- end }}
 
+{{/*
+The image with Citus, or nothing. The release's image does not replace a user's own image for 17, which may have Citus
+and further extensions.
+*/}}
+{{- define "matriarch.citusImage" -}}
+{{- $released := include "matriarch.pinned" (list . (printf "localhost/matriarch/postgres-citus:%s" .Chart.AppVersion)) }}
+{{- if (.Values.citus).image }}
+{{- include "matriarch.pinned" (list . .Values.citus.image) }}
+{{- else if and (contains "@" $released) (not (get .Values.postgres.images "17")) }}
+{{- $released }}
+{{- end }}
+{{- end }}
+
 {{/* A JSON object with sorted keys that maps each major version to its image. */}}
 {{- define "matriarch.postgresImages" -}}
 {{- $images := dict }}

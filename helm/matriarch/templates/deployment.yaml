@@ -54,6 +54,8 @@ spec:
               valueFrom:
                 fieldRef:
                   fieldPath: metadata.name
+            - name: MATRIARCH_CITUS_IMAGE
+              value: {{ include "matriarch.citusImage" . | quote }}
             - name: MATRIARCH_LITESTREAM_IMAGE
               value: {{ (.Values.litestream).image | default "" | quote }}
             - name: MATRIARCH_UPDATES_AT_ONCE

@@ -36,6 +36,9 @@ spec:
               valueFrom:
                 fieldRef:
                   fieldPath: metadata.name
+            # The image of PostgreSQL 17 for sharded clusters with `engine: citus`.
+            - name: MATRIARCH_CITUS_IMAGE
+              value: ""
             # The image from which SQLite clusters copy Litestream.
             - name: MATRIARCH_LITESTREAM_IMAGE
               value: docker.io/litestream/litestream:0.5.18

@@ -6,6 +6,7 @@ import aiohttp
 
 from matriarch.common.errors import Unavailable
 from matriarch.controller.env import Env
+from matriarch.controller.images import default_image
 from matriarch.decide.security.rules import audit_objects
 from matriarch.kube.client import Object
 from matriarch.kube.security_facts import gather_security_facts
@@ -19,7 +20,7 @@ _MAX_RESPONSE = 8 << 20  # bytes
 async def audit_cluster(env: Env, cluster: Object) -> Audit:
     """Audit a cluster of either engine that has instances of its own. What cannot be read is in `not_checked`."""
     version = ((cluster.get("status") or {}).get("effective") or {}).get("version")
-    image = env.settings.postgres_images.get(str(version))
+    image = default_image(env.settings, cluster, str(version)) or None
     with env.places.waiting():
         return audit_objects(await gather_security_facts(env.kube, cluster, _read_metrics, operator_image=image))
 

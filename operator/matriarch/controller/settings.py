@@ -20,6 +20,8 @@ class Settings:
 
     postgres_images: Mapping[str, str]
     """The image for each major version of PostgreSQL."""
+    citus_image: str = ""
+    """The image of PostgreSQL 17 with Citus. Empty means that the release has none."""
     litestream_image: str = _LITESTREAM_IMAGE
     """The image from which SQLite clusters copy Litestream."""
     watch_namespace: str = ""
@@ -69,6 +71,7 @@ def from_environment(environ: Mapping[str, str] = os.environ) -> Settings:
         )
     return Settings(
         postgres_images={str(k): str(v) for k, v in images.items()},
+        citus_image=environ.get("MATRIARCH_CITUS_IMAGE", ""),
         litestream_image=environ.get("MATRIARCH_LITESTREAM_IMAGE") or _LITESTREAM_IMAGE,
         watch_namespace=environ.get("MATRIARCH_WATCH_NAMESPACE", ""),
         namespace=environ.get("MATRIARCH_NAMESPACE") or "matriarch-system",

@@ -16,7 +16,6 @@ import yaml
 from dev.applications.wagtail import Wagtail
 from dev.clients.kubectl import holds, wait
 from dev.clients.product import Cluster, Database, one_shot, resource, s3_store
-from dev.containers import images
 from tests.topology.citus.bank import IMAGE_VARIABLE
 from tests.topology.conversion.shop import ORDERS, SHOP
 
@@ -143,13 +142,11 @@ def test_wagtail_works_through_one_url_before_and_after_its_home_moves(source, t
 
 
 @pytest.mark.parametrize("engine", ["fdw", pytest.param("citus", marks=NEEDS_CITUS)])
-def test_a_logical_backup_is_sharded_by_its_foreign_keys(source, kube_cluster, engine):
+def test_a_logical_backup_is_sharded_by_its_foreign_keys(source, request, engine):
     source.database().execute(SHOP)
     options = ["--mode", "sharded", "--engine", engine, "--shards", "2", "--buckets", "4"]
     if engine == "citus":
-        image = images.archived(os.environ[IMAGE_VARIABLE])
-        images.export(image)
-        options += ["--image", kube_cluster.load(image)]
+        request.getfixturevalue("citus")
     new = convert(source, "logical", *options)
     assert [member.get("buckets") for member in new.status()["topology"]["members"]] == [None, 2, 2]
     assert new.database().rows(ORDERS) == source.database().rows(ORDERS)

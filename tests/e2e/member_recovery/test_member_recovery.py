@@ -9,7 +9,6 @@ import pytest
 
 from dev.clients.kubectl import condition, holds, wait
 from dev.clients.product import Cluster, one_shot, resource
-from dev.containers import images
 from tests.e2e.topology.members import TIMEOUT, ids, make_cluster, migrate, run
 from tests.topology.citus.bank import IMAGE_VARIABLE
 
@@ -20,8 +19,8 @@ pytestmark = pytest.mark.timeout(850)
 NEEDS_CITUS = pytest.mark.skipif(not os.environ.get(IMAGE_VARIABLE), reason=f"set {IMAGE_VARIABLE}")
 
 
-def matriarch(cluster, *arguments):
-    command = [sys.executable, "-m", "matriarch.cli.main", *arguments, "-n", cluster.namespace]
+def matriarch(cluster, verb, *arguments):
+    command = [sys.executable, "-m", "matriarch.cli.main", verb, "-n", cluster.namespace, *arguments]
     environment = {**os.environ, "KUBECONFIG": str(cluster.kubectl.kubeconfig)}
     return subprocess.run(command, capture_output=True, text=True, env=environment, timeout=TIMEOUT, check=False)
 
@@ -87,19 +86,22 @@ def restore_elsewhere(kubectl, namespace):
 
 
 @pytest.mark.parametrize("engine", ["fdw", pytest.param("citus", marks=NEEDS_CITUS)])
-def test_a_shard_is_lost_and_then_the_namespace(kube_cluster, make_cluster, restore_elsewhere, engine):
-    spec = {"objectives": {"rpo": "5m"}}
+def test_a_shard_is_lost_and_then_the_namespace(request, make_cluster, restore_elsewhere, engine):
     if engine == "citus":
-        images.export(image := images.archived(os.environ[IMAGE_VARIABLE]))
-        spec["image"] = kube_cluster.load(image)
+        request.getfixturevalue("citus")
     sharded = {"engine": engine, "buckets": 4, "tables": [{"name": "item", "key": "id"}]}
-    live = make_cluster({"mode": "sharded", "sharded": sharded}, **spec)
+    live = make_cluster({"mode": "sharded", "sharded": sharded}, objectives={"rpo": "5m"})
     migrate(live, backup={"enabled": False})
     assert condition(live.get(), "ObjectivesMet")["reason"] == "RpoMissed"
     back_up(live)
     insert(live, range(40))
     wait_until_archived(Cluster(live.kubectl, live.namespace, "shop-s2"))
     assert condition(live.get(), "ObjectivesMet")["reason"] == "NotDrilled"
+    if engine == "citus":
+        drilled = matriarch(live, "drill", "rare")
+        assert drilled.returncode == 0, drilled.stdout + drilled.stderr
+        counted = matriarch(live, "psql", "shop", "--", "-Atc", "SELECT count(*) FROM item")
+        assert counted.stdout == "40\n", counted.stderr
 
     live.kubectl.run("delete", "pvc,pod", "-n", live.namespace, "-l", "matriarch.dev/cluster=shop-s2", "--wait=false")
     wait("the loss", lambda: not holds(live.get(), "Available") or None, timeout=TIMEOUT, show=live.describe)

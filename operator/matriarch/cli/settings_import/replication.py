@@ -91,7 +91,8 @@ def _members(mode: str, settings: Settings) -> Object:
         )
     if mode == "sharded":
         notes.defaulted.append(
-            "No table is sharded yet: list them in replication.sharded.tables (docs/advanced/shards.md)."
+            "No table is sharded yet: list them in replication.sharded.tables. For a new cluster, also set "
+            "engine: citus and unlistedTables: coordinator there (docs/advanced/shards.md)."
         )
         return {"sharded": {"shards": count}}
     if count > _MAX_WRITERS:

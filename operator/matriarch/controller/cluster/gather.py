@@ -50,6 +50,7 @@ from matriarch.controller.cluster.view import ERASING, ClusterView
 from matriarch.controller.database.libraries import cluster_preload
 from matriarch.controller.database.pooler import resets_sessions
 from matriarch.controller.env import MANAGER, Env
+from matriarch.controller.images import default_image, missing_image_error
 from matriarch.controller.major_upgrade.data_version import data_version, recorded_version, with_version
 from matriarch.controller.queue import Key
 from matriarch.controller.restore.holds import check_restore_hold
@@ -158,10 +159,9 @@ async def _gather(resource: Object, env: Env, closed_by: tuple[str, str], *, acc
     if cluster.status.system_identifier is not None:  # the cluster predates the rule, and bootstrap is immutable
         refused = [r for r in refused if not r.startswith("spec.bootstrap.")]
     defaults = auto_archive.with_effective_archive(cluster, fill(key.name, cluster.spec), annotations_of(lease))
-    image = cluster.spec.image or env.settings.postgres_images.get(defaults.version, "")
+    image = cluster.spec.image or default_image(env.settings, resource, defaults.version)
     if not image:
-        known = ", ".join(sorted(env.settings.postgres_images))
-        refused.append(f"spec.version: this operator has no image for {defaults.version}; it has {known}")
+        refused.append(missing_image_error(env.settings, resource, defaults.version))
     if not accepted:
         refused += [f.message for f in findings(defaults, own_image=skips_library_check(cluster))]
     own = env.settings.postgres_images.get(defaults.version, image)

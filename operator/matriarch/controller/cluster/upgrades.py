@@ -15,7 +15,9 @@ from collections.abc import Collection, Iterable
 from dataclasses import dataclass, field
 from datetime import datetime, timedelta
 
+from matriarch.api.cluster.topology import has_members
 from matriarch.controller.cluster.facts import is_ready
+from matriarch.controller.images import default_image
 from matriarch.controller.maintenance.windows import restarts_held_until
 from matriarch.controller.queue import Key
 from matriarch.controller.settings import Settings
@@ -54,9 +56,9 @@ class ImageCanary:
         def able(cluster: Object) -> Object | None:
             spec = cluster["spec"]
             status = status_of(cluster)
-            if spec.get("engine") == "sqlite":
+            if spec.get("engine") == "sqlite" or has_members(cluster):  # A parent has no Pods.
                 return None
-            wanted = spec.get("image") or settings.postgres_images.get(str(spec["version"]))
+            wanted = spec.get("image") or default_image(settings, cluster, str(spec["version"]))
             fits = wanted == image and spec["instances"] > 1 and status.get("phase") == "Ready"
             return {"metadata": cluster["metadata"]} if fits else None
 

@@ -28,6 +28,7 @@ from matriarch.controller.restore.source import begun_physical, source_of
 from matriarch.controller.topology import journal
 from matriarch.controller.topology.access import describe_spec, read_members
 from matriarch.controller.topology.backups import child_name, part_of
+from matriarch.controller.topology.engine_choice import check_conversion_image
 from matriarch.controller.topology.restore import concerns_members, record_status
 from matriarch.controller.topology.view import read_view
 from matriarch.decide.database.libraries import PRELOADED_FOR
@@ -148,6 +149,7 @@ async def _create_cluster(run: _Conversion) -> Verdict:
         if ordinary["spec"].get("engine") == "sqlite":
             raise Refused(f"{not_ordinary} Use `matriarch move` first.", reason="UnsupportedByEngine")
         spec, notes = converted_spec(ordinary["spec"], run.replication)
+        await check_conversion_image(spec, source.cluster, env)
         of_member = {key: value for key, value in ordinary["metadata"]["annotations"].items() if key != PRELOADED_FOR}
         annotations = {
             CONVERTED_BY: run.restore.metadata.uid,

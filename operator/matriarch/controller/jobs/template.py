@@ -13,6 +13,7 @@ from matriarch.controller.backup import store
 from matriarch.controller.backup.context import BackupContext
 from matriarch.controller.backup.store import StoreLocation
 from matriarch.controller.env import Env
+from matriarch.controller.images import default_image
 from matriarch.controller.restore import credentials
 from matriarch.jobs import spec as job_spec
 from matriarch.jobs.drill_spec import DrillTask
@@ -155,4 +156,6 @@ def image(env: Env, cluster: DatabaseCluster | None, version: str | None = None)
     if wanted not in images:
         known = ", ".join(sorted(images))
         raise Refused(f"This operator runs PostgreSQL {known}, not {wanted}.", reason="UnsupportedVersion")
-    return images[wanted]
+    if cluster is None:
+        return images[wanted]
+    return default_image(env.settings, cluster.model_dump(by_alias=True, exclude_none=True), wanted) or images[wanted]

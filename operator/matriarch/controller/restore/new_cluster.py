@@ -23,7 +23,7 @@ from matriarch.postgres.config.parameters import validate
 from matriarch.postgres.config.preload import libraries
 from matriarch.postgres.version import VERSIONS
 from matriarch.resources import names
-from matriarch.resources.members import PARENT_LABEL
+from matriarch.resources.members import NEEDS_CITUS_IMAGE, PARENT_LABEL
 
 RESTORED_BY = "matriarch.dev/restored-by"
 """The annotation with the uid of the Restore that created a cluster. A Restore into a new cluster requires it."""
@@ -125,6 +125,8 @@ def _base(source: DatabaseCluster | None, checked: CheckedBackup, *, sqlite: boo
             spec.get("bootstrap", {}).pop(field, None)
         if PARENT_LABEL in source.metadata.labels:
             _detach(spec)
+        if NEEDS_CITUS_IMAGE in source.metadata.annotations and source.status.effective is not None:
+            spec.setdefault("image", source.status.effective.image)  # Only members get the operator's Citus image.
         return {key: value for key, value in spec.items() if key not in _OWN}
     storage = {"size": f"{1 + -(-3 * (checked.size_bytes or 0) // _GIB)}Gi"}
     if sqlite:

@@ -10,17 +10,16 @@ from dataclasses import replace
 import asyncpg
 
 from matriarch.common.errors import Corrupt, Refused, Unavailable
-from matriarch.controller import sql
 from matriarch.controller.backup import health
 from matriarch.controller.cluster.credentials.password_sources import read_given_passwords
 from matriarch.controller.cluster.spec import module_advice
 from matriarch.controller.cluster.status import refuse
 from matriarch.controller.conversion.parent import member_being_converted, withhold_clients
 from matriarch.controller.env import Env
-from matriarch.controller.restore.new_cluster import RESTORED_BY
 from matriarch.controller.topology import objects
 from matriarch.controller.topology.access import members_of
 from matriarch.controller.topology.comparison import reconcile_comparison
+from matriarch.controller.topology.engine_choice import choose_engine, engine_advice, record_image_need
 from matriarch.controller.topology.home import follow_home
 from matriarch.controller.topology.journal import StoredJournal, release_abandoned
 from matriarch.controller.topology.recovery import periodic
@@ -33,10 +32,11 @@ from matriarch.decide.cluster.facts import Ref
 from matriarch.decide.cluster.given_passwords import waiting_verdict
 from matriarch.decide.topology.members import COORDINATOR, member_parameters, next_states, role_of, serves_clients
 from matriarch.decide.verdict import Readiness, Verdict
-from matriarch.jobs.topology_spec import EngineName
 from matriarch.kube.client import Object
 from matriarch.kube.errors import Forbidden, Invalid, WebhookUnavailable
 from matriarch.resources import names, topology
+from matriarch.resources.members import NEEDS_CITUS_IMAGE
+from matriarch.topology.citus.engine import coordinator_defaults
 from matriarch.topology.engine import Outcome, Problem, load_engine
 from matriarch.topology.fdw.isolation import coordinator_parameters
 
@@ -62,10 +62,13 @@ async def reconcile_topology(resource: Object, env: Env) -> float:
         await release_abandoned(env, view.blueprint.namespace, journal)
         health.wake(env, resource)
         periodic.wake(env, resource)
+        missing_extension = None
         if not (restoring := member_being_converted(view)):
             restoring = await members_being_restored(view, journal, env)
-            await _choose_engine(view, journal, env)
+            missing_extension = await choose_engine(view, journal, env)
         lost = await _write_members(view, journal, env, restoring)
+        if missing_extension is not None:  # only now, so that a corrected image reaches the coordinator
+            raise missing_extension
         outcome = Outcome(members={}) if restoring else await _run_engine(view, journal, env)
         outcome = await follow_home(view, journal, withhold_clients(view, outcome), env)
         outcome = replace(outcome, problems=(*lost.problems, *outcome.problems))
@@ -79,34 +82,9 @@ async def reconcile_topology(resource: Object, env: Env) -> float:
         return WHILE_REFUSED
     await reconcile_comparison(view, journal, env)
     advice = (Problem("ReviewSpec", text) for text in (*given.advice, *module_advice(view.blueprint)))
-    outcome = replace(outcome, warnings=(*outcome.warnings, *advice))
+    outcome = replace(outcome, warnings=(*outcome.warnings, *advice, *engine_advice(view, journal, env.settings)))
     verdict = await report(view, journal, outcome, env)
     return min(outcome.requeue, WHILE_WORKING) if verdict.standing is Readiness.WORKING else outcome.requeue
-
-
-async def _choose_engine(view: TopologyView, journal: StoredJournal, env: Env) -> None:
-    """Record the engine once. Whether the image has Citus is known only when the coordinator runs."""
-    requested: EngineName | None = "pglogical" if view.mode == "multi-primary" else view.sharded.engine
-    if chosen := journal.state.get("engine"):
-        if requested not in (None, chosen):
-            message = f"spec.replication.sharded.engine: this cluster uses {chosen}, which cannot change; set that"
-            raise Refused(message, reason="InvalidSpec")
-        return
-    if requested in (None, "citus") and RESTORED_BY not in view.blueprint.cluster.metadata.annotations:
-        if view.member_facts(COORDINATOR, "Joining").verdict.standing is not Readiness.READY:
-            return
-        async with sql.connect(env, view.members[COORDINATOR], "postgres") as session:
-            has_citus = await session.fetchval("SELECT true FROM pg_available_extensions WHERE name = 'citus'")
-        if requested == "citus" and not has_citus:
-            await _write_members(view, journal, env)  # so that a corrected `image` reaches the coordinator
-            message = (
-                "The image has no Citus. Set spec.image to one that has it (docs/advanced/shards.md), "
-                "or use engine fdw."
-            )
-            raise Refused(message, reason="ExtensionMissing")
-        requested = "citus" if has_citus else "fdw"
-    journal.state["engine"] = requested
-    await journal.save()
 
 
 async def _write_members(
@@ -116,6 +94,7 @@ async def _write_members(
     b = view.blueprint
     engine = journal.state.get("engine")
     states = next_states(journal.members, view.wanted, frozenset(view.members), engine_chosen=engine is not None)
+    needs_citus_image = record_image_need(view, journal, env.settings)
     manifests = {
         name: topology.member(
             b,
@@ -132,6 +111,8 @@ async def _write_members(
     await journal.save()  # before a member exists, so that none is ever forgotten
     for name, manifest in manifests.items():
         manifest["metadata"]["annotations"] |= (restoring or lost.annotations).get(name, {})
+        if needs_citus_image:
+            manifest["metadata"]["annotations"][NEEDS_CITUS_IMAGE] = "true"
         await objects.write_member(view, name, manifest, env)
         if states[name] == "Removed":
             await objects.delete_member(view, name, env)
@@ -144,6 +125,8 @@ def _parameters(view: TopologyView, journal: StoredJournal, name: str, state: st
     needed = dict(load_engine(engine).parameters(role_of(name))) if engine else {}
     if (engine, name) == ("fdw", COORDINATOR):
         needed |= coordinator_parameters(own, journal.data, state, requested=view.sharded.serializable)
+    if (engine, name) == ("citus", COORDINATOR):
+        own = coordinator_defaults(view.sharded.unlisted_tables) | own
     return member_parameters(own, needed)
 
 
