@@ -7,7 +7,7 @@ from typing import Any
 
 REDIRECTS = {
     "backup.md": "backup/backups.md",
-    "citus.md": "advanced/shards.md#citus",
+    "citus.md": "advanced/shards.md",
     "conversion.md": "advanced/members.md#convert-an-ordinary-cluster",
     "customization.md": "cluster/production.md#fit-your-platform",
     "disaster-recovery.md": "backup/second-site.md",

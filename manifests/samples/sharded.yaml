@@ -1,5 +1,7 @@
-# The CodePal application on two shards. A project, its members and its files share a shard. Users and sessions are
-# reference tables. See docs/advanced/shards.md. Create the ConfigMap from the root of this repository:
+# The CodePal application on two shards with Citus. A project, its members and its files share a shard. They refer to
+# User, which is therefore copied to every shard. The other tables stay on the coordinator.
+# This needs a release from `make release CITUS=1`; see docs/advanced/shards.md.
+# Create the ConfigMap from the root of this repository:
 #   kubectl create configmap codepal-migrations $(for m in dev/codepal/migrations/*/; do
 #     echo --from-file=$(basename $m).sql=${m}migration.sql; done)
 apiVersion: matriarch.dev/v1alpha1
@@ -15,12 +17,12 @@ spec:
   replication:
     mode: sharded
     sharded:
-      engine: fdw
+      engine: citus
       shards: 2
-      # `unenforced` accepts that the foreign keys to User are not checked, and that the id of a member or a file is
-      # unique only within its bucket. CodePal's ids are random.
+      unlistedTables: coordinator
       tables:
-        - {name: Project, key: id, unenforced: true}
+        - {name: Project, key: id}
+        # These primary keys are random and lack the shard key, so each bucket enforces them by itself.
         - {name: ProjectMember, key: projectId, unenforced: true}
         - {name: ProjectFile, key: projectId, unenforced: true}
 ---

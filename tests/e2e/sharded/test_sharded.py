@@ -24,7 +24,7 @@ WHERE srvname = $1
 
 
 def apply_sample(kubectl, namespace):
-    cluster, migration = yaml.safe_load_all((PROJECT / "manifests/samples/sharded.yaml").read_text())
+    cluster, migration = yaml.safe_load_all((PROJECT / "manifests/samples/sharded-fdw.yaml").read_text())
     cluster["spec"]["instances"] = 2
     files = {f"{path.parent.name}.sql": path.read_text() for path in codepal.MIGRATIONS.glob("*/migration.sql")}
     config_map = {"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "codepal-migrations"}, "data": files}
