@@ -30,6 +30,7 @@ from matriarch.sql.catalog import IN_TREES
 from matriarch.sql.keys import ForeignKey, read_foreign_keys
 from matriarch.sql.row_security import all_rows_visible
 from matriarch.sql.server import Session
+from matriarch.sql.sessions import NO_FORWARDING_SQL
 
 ROWS_PER_SCAN = 100_000
 ROWS_PER_PAGE = 100  # an estimate; a page holds at most 291
@@ -203,7 +204,9 @@ class PostgresExpiringTable:
             async with self._transaction(BATCH_TIMEOUT), self._all_rows():
                 return await self.session.execute(statement)
         isolation = "SET TRANSACTION ISOLATION LEVEL READ COMMITTED"
-        return await self.session.execute(f"{isolation}; {_set_timeouts(BATCH_TIMEOUT)}; {statement}")
+        return await self.session.execute(
+            f"{NO_FORWARDING_SQL}; {isolation}; {_set_timeouts(BATCH_TIMEOUT)}; {statement}"
+        )
 
     async def _fetch(self, seconds: float, query: str, *arguments: object) -> list[asyncpg.Record]:
         async with self._transaction(seconds), self._all_rows():

@@ -40,7 +40,10 @@ SETTINGS = {
     "synchronous_commit": "on",
 }
 _UNTRACKED = {"pg_stat_statements.track": "none"}  # keeps the session out of the charts; needs a superuser
-_NOT_FORWARDED = {"citus.propagate_set_commands": "none"}  # Citus would repeat a script with SET LOCAL on its shards.
+
+# Citus can forward SET LOCAL to its shards, but repeats the whole script there. These switch that off.
+NO_FORWARDING_SQL = "SET LOCAL citus.propagate_set_commands = none"
+_NO_FORWARDING = {"citus.propagate_set_commands": "none"}
 
 _LOST = (
     OSError,
@@ -167,7 +170,7 @@ async def open_session(
     through as asyncpg raises them.
     """
     try:
-        settings = SETTINGS | _NOT_FORWARDED | (_UNTRACKED if user == "postgres" else {})
+        settings = SETTINGS | _NO_FORWARDING | (_UNTRACKED if user == "postgres" else {})
         login: dict[str, Any] = {"database": database, "user": user, "password": password, "ssl": tls}
         connection = await connect(settings, direct=True, host=host, port=port, timeout=CONNECT_TIMEOUT, **login)
     except asyncpg.InvalidCatalogNameError as error:

@@ -23,7 +23,7 @@ from matriarch.common.error_text import safe_error_text
 from matriarch.insights.postgresql.owner_query import fetch_as_owner
 from matriarch.insights.postgresql.reader import ERRORS, USER_SCHEMA
 from matriarch.postgres.session_settings import RESTRICTED_KINDS, set_sql
-from matriarch.sql.sessions import Connection
+from matriarch.sql.sessions import NO_FORWARDING_SQL, Connection
 
 _MAX_DAMAGED = 20  # relations, after which the check stops
 _CATALOG_TIMEOUT = 20.0  # seconds
@@ -32,6 +32,7 @@ _DAMAGE_CLASSES = ("XX", "58")  # SQLSTATE: corruption or an internal error; a m
 
 # The second statement keeps a table's owner from putting a view, and so their own code, in the table's place.
 _SETTINGS = f"""
+    {NO_FORWARDING_SQL};
     SET LOCAL search_path = pg_catalog, pg_temp;
     {set_sql({RESTRICTED_KINDS: "view, foreign-table"}, local=True)}
     SET LOCAL row_security = off; SET LOCAL jit = off; SET LOCAL max_parallel_workers_per_gather = 0;

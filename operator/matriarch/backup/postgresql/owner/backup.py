@@ -23,6 +23,7 @@ from matriarch.common.errors import Refused, Unavailable
 from matriarch.common.reasons import Reason
 from matriarch.postgres.sql import quote
 from matriarch.sql.server import Session
+from matriarch.sql.sessions import NO_FORWARDING_SQL
 
 LOCK_TIMEOUT = 5  # Seconds. The application's queries queue behind the waiting lock.
 
@@ -122,7 +123,7 @@ async def unforced(session: Session, table: DumpedTable) -> AsyncIterator[None]:
     """Show all rows of the table inside the block. After an error, the caller must roll back its transaction."""
     try:
         await session.execute(
-            f"SAVEPOINT unforced; SET LOCAL lock_timeout = '{LOCK_TIMEOUT}s'; "
+            f"SAVEPOINT unforced; {NO_FORWARDING_SQL}; SET LOCAL lock_timeout = '{LOCK_TIMEOUT}s'; "
             f"ALTER TABLE ONLY {table.identifier} NO FORCE ROW LEVEL SECURITY"
         )
     except asyncpg.LockNotAvailableError as error:
