@@ -121,6 +121,8 @@ class Obstacle:
 
     message: str  # names the object, the cause and the fix
     unenforced: tuple[str, str] | None = None  # the sharded table, by schema and name, whose `unenforced` accepts it
+    parameter: str | None = None  # the PostgreSQL parameter that accepts it, when it is on
+    foreign_key: tuple[tuple[str, str], str] | None = None  # the key that it concerns, by table and name
 
 
 class Conversion(Protocol):

@@ -2,15 +2,9 @@
 
 from __future__ import annotations
 
-import asyncio
 import importlib
-import json
-import subprocess
-import sys
 from dataclasses import replace
 
-from matriarch.api.model import refusals
-from matriarch.api.restore import Restore
 from matriarch.controller.topology.home import disconnect_and_drain
 from matriarch.jobs.topology_spec import Table
 from matriarch.migrations.deploy import deploy
@@ -19,6 +13,7 @@ from matriarch.migrations.source import read_migrations
 from matriarch.topology.conversion.job_handlers import finish_conversion
 from matriarch.topology.conversion.obstacles import read_obstacles
 from matriarch.topology.conversion.shard_keys import read_proposal
+from tests.topology.conversion.plan_command import read_plan
 from tests.topology.conversion.shop import ORDERS, SHOP
 
 
@@ -31,12 +26,7 @@ async def execute(servers, name, script):
 
 
 async def plan(servers, *options):
-    command = [sys.executable, "-m", "matriarch.cli.main", "topology", "plan", "--url", servers.url("co"), "-o", "json"]
-    done = await asyncio.to_thread(subprocess.run, [*command, *options], capture_output=True, text=True, timeout=120)
-    assert done.stdout, done.stderr
-    result = json.loads(done.stdout)
-    assert done.returncode == bool(result["obstacles"])
-    assert not refusals(Restore.model_validate(result["manifests"][-1]))
+    result = await read_plan(servers.url("co"), *options)
     return result["cluster"]["spec"]["replication"], result["obstacles"]
 
 

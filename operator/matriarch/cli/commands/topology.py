@@ -34,9 +34,7 @@ def plan(
         str | None, typer.Option("--backup", "--from", help="Convert this Backup instead of a new one.")
     ] = None,
     writers: Annotated[int, typer.Option("--writers", min=2, max=3, help="Number of writers.")] = 2,
-    engine: Annotated[
-        str | None, typer.Option("--engine", help="citus or fdw. Defaults to citus if the server has it.")
-    ] = None,
+    engine: Annotated[str | None, typer.Option("--engine", help="citus or fdw. Defaults to citus.")] = None,
     shards: Annotated[int, typer.Option("--shards", min=1, max=32, help="Number of shards.")] = 2,
     buckets: Annotated[int, typer.Option("--buckets", min=1, max=128, help="The most shards, for good.")] = 12,
     table: Annotated[
@@ -48,13 +46,21 @@ def plan(
     unenforced: Annotated[
         bool, typer.Option("--unenforced", help="Accept that some keys are not enforced across shards.")
     ] = False,
+    allow_triggers: Annotated[
+        bool, typer.Option("--allow-triggers", help="Accept that Citus runs triggers on the shards.")
+    ] = False,
+    change: Annotated[
+        str | None,
+        typer.Option("--change", help="Print only one change that the application needs: sql, prisma or django."),
+    ] = None,
     image: Annotated[str | None, typer.Option("--image", help="Image of the new cluster, as for Citus.")] = None,
     namespace: Namespace = None,
     output: Json = "text",
 ) -> None:
     """Print the manifests that convert a database, and all obstacles. Nothing is changed.
 
-    Exits with 1 if there are obstacles.
+    For Citus, it also prints what to change in the application. Exits with 1 if there are obstacles, except with
+    --change.
     """
     from matriarch.cli.conversion import command
     from matriarch.cli.conversion.survey import PlanOptions, parse_engine, parse_tables
@@ -64,6 +70,12 @@ def plan(
     if mode not in ("multi-primary", "sharded"):
         usage(f"--mode must be multi-primary or sharded, not {mode}.")
     modes.refuse(context, {k: f"--{k} requires --mode {v}." for k, v in _MODE_OF_OPTION.items() if v != mode})
+    if (allow_triggers or change is not None) and (mode != "sharded" or engine == "fdw"):
+        usage("--allow-triggers and --change require --mode sharded with the engine citus.")
+    if change is not None and change not in command.CHANGE_TITLES:
+        usage(f"--change must be sql, prisma or django, not {change}.")
+    if change is not None and as_json:
+        usage("--change cannot be combined with JSON output, which has all changes under `changes`.")
     if shards > buckets:
         usage("--shards must not exceed --buckets, because every shard needs a bucket.")
     options = PlanOptions(
@@ -73,16 +85,21 @@ def plan(
         buckets=buckets,
         tables=parse_tables(table or ()),
         unenforced=unenforced,
+        allow_triggers=allow_triggers,
         image=image,
         target=new,
         backup=backup,
     )
     if name is not None:
-        command.plan_cluster(name, namespace, options, as_json=as_json)
+        result = command.plan_cluster(name, namespace, options)
     elif modes.is_sqlite(url):
         usage("Only PostgreSQL can be converted. Use `matriarch move` first.")
     else:
-        command.plan_url(url or usage(NO_DATABASE), options, as_json=as_json)
+        result = command.plan_url(url or usage(NO_DATABASE), options)
+    if change is None:
+        command.show_plan(result, as_json=as_json)
+    else:
+        command.show_change(result, change)
 
 
 @topology_app.command()

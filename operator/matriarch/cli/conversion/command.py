@@ -18,7 +18,7 @@ from matriarch.cli.kubernetes.cluster import call, get_cluster
 from matriarch.cli.kubernetes.connect import read_login, require_server
 from matriarch.cli.kubernetes.pod_client import PodClient
 from matriarch.cli.kubernetes.tunnel import HOST, Tunnel
-from matriarch.cli.terminal import Exit, note, printable, show, show_json
+from matriarch.cli.terminal import Exit, note, printable, show, show_json, warn
 from matriarch.common.error_text import safe_error_text
 from matriarch.common.errors import Refused, Unavailable
 from matriarch.kube.client import Object
@@ -28,9 +28,14 @@ from matriarch.sql.sessions import Connection, open_session
 
 TIME_LIMIT = 300.0  # seconds for reading the catalog
 _INTERRUPTED = "nothing was changed"
+CHANGE_TITLES = {
+    "sql": "Add this SQL to the application's migrations",
+    "prisma": "Change the Prisma schema",
+    "django": "Add this module to the Django project",
+}
 
 
-def plan_cluster(name: str, namespace: str | None, options: PlanOptions, *, as_json: bool) -> None:
+def plan_cluster(name: str, namespace: str | None, options: PlanOptions) -> ConversionPlan:
     async def work(kube: PodClient, here: str) -> ConversionPlan:
         source = await get_cluster(kube, here, name)
         if members(source) or PARENT_LABEL in source["metadata"].get("labels", {}):
@@ -53,10 +58,10 @@ def plan_cluster(name: str, namespace: str | None, options: PlanOptions, *, as_j
             return plan
         return replace(plan, obstacles=[*plan.obstacles, f"{target} exists already. Choose another name with --as."])
 
-    _show(call(work, namespace, interrupted=_INTERRUPTED), as_json=as_json)
+    return call(work, namespace, interrupted=_INTERRUPTED)
 
 
-def plan_url(url: str, options: PlanOptions, *, as_json: bool) -> None:
+def plan_url(url: str, options: PlanOptions) -> ConversionPlan:
     async def work() -> ConversionPlan:
         server = Server.from_url(url)
         if server.database in (None, "", "postgres"):
@@ -68,7 +73,7 @@ def plan_url(url: str, options: PlanOptions, *, as_json: bool) -> None:
             session.terminate()
         return plan_conversion(survey, options, None, (), datetime.now(UTC))
 
-    _show(terminal.run(work(), line=lambda: "Reading the catalog", interrupted=_INTERRUPTED), as_json=as_json)
+    return terminal.run(work(), line=lambda: "Reading the catalog", interrupted=_INTERRUPTED)
 
 
 async def _survey(session: Connection, options: PlanOptions, *, whole_server: bool) -> Survey:
@@ -85,7 +90,15 @@ def _as_yaml(manifest: Object) -> str:
     return yaml.safe_dump(json.loads(json.dumps(manifest)), sort_keys=False)  # A shared value would become an alias.
 
 
-def _show(plan: ConversionPlan, *, as_json: bool) -> None:
+def show_change(plan: ConversionPlan, name: str) -> None:
+    """Print one change alone, for a file. Obstacles do not fail this, because the change is what removes some."""
+    if text := getattr(plan.changes, name):
+        show(text)
+    else:
+        note(f"The plan has nothing for --change {name}.")
+
+
+def show_plan(plan: ConversionPlan, *, as_json: bool) -> None:
     if as_json:
         show_json(asdict(plan))
     else:
@@ -93,9 +106,15 @@ def _show(plan: ConversionPlan, *, as_json: bool) -> None:
         show("---\n".join(map(_as_yaml, plan.manifests)))
         show("# The Restore creates this cluster. Add it to Git only once the Restore is complete.")
         show("\n".join(f"#   {line}" for line in _as_yaml(plan.cluster).splitlines()))
+        for name, title in CHANGE_TITLES.items():
+            if text := getattr(plan.changes, name):
+                lines = (f"    {printable(line)}".rstrip() for line in text.split("\n"))
+                note("\n".join([f"{title} (--change {name} prints it alone):", "", *lines, ""]))
         for label, messages in (("note", plan.notes), ("obstacle", plan.obstacles)):
             for message in messages:
                 note(printable(f"{label}: {message}"))
         note(f"Obstacles to fix first: {len(plan.obstacles)}." if plan.obstacles else "No obstacles were found.")
+        if plan.changes.sql:
+            warn("Deploy the printed SQL before you shard. Without it, those foreign keys and their cascades are lost.")
     if plan.obstacles:
         raise SystemExit(Exit.DEGRADED)

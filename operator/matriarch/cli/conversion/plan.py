@@ -15,6 +15,8 @@ from matriarch.jobs.topology_spec import Topology
 from matriarch.kube.client import Object
 from matriarch.postgres.version import VERSIONS
 from matriarch.resources.conversion import converted_spec
+from matriarch.topology.citus.hints import TRIGGER_PARAMETER
+from matriarch.topology.citus.review.run import Changes
 from matriarch.topology.engine import load_engine
 
 DEPENDANTS = {
@@ -27,6 +29,8 @@ DEPENDANTS = {
 }
 """The kinds that name a cluster, with what to do about them."""
 
+_CHOOSE_IMAGE = "Use --image for another image with Citus, or --engine fdw. See docs/advanced/shards.md."
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ConversionPlan:
@@ -34,6 +38,7 @@ class ConversionPlan:
     cluster: Object  # which the Restore creates
     obstacles: list[str]
     notes: list[str]
+    changes: Changes  # to the application
 
 
 def plan_conversion(
@@ -57,6 +62,9 @@ def plan_conversion(
     run = f"{target}-{now:%Y%m%d-%H%M%S}"
     replication = _replication(survey.topology, options)
     overrides: Object = {"image": options.image} if options.image else {}
+    if options.allow_triggers:
+        parameters = source["spec"].get("parameters", {}) if source else {}
+        overrides["parameters"] = parameters | {TRIGGER_PARAMETER: "on"}
     manifests = []
     if source is None:
         size = f"{2 + 3 * survey.size_bytes // 1024**3}Gi"
@@ -90,7 +98,13 @@ def plan_conversion(
     cluster = manifest("DatabaseCluster", target, spec)
     obstacles += _spec_problems(spec, survey, options.mode)
     notes += left_out
-    return ConversionPlan(manifests=[*manifests, restore], cluster=cluster, obstacles=obstacles, notes=notes)
+    if survey.topology.engine == "citus" and "image" not in spec:
+        notes.append(f"The new cluster needs the image that the Helm value citus.image names. {_CHOOSE_IMAGE}")
+    elif survey.topology.engine == "citus" and not (options.image or survey.has_citus):
+        obstacles.append(f"The new cluster would inherit spec.image, which has no Citus. {_CHOOSE_IMAGE}")
+    return ConversionPlan(
+        manifests=[*manifests, restore], cluster=cluster, obstacles=obstacles, notes=notes, changes=survey.changes
+    )
 
 
 def _as_name(database: str) -> str:
@@ -109,8 +123,9 @@ def _replication(topology: Topology, options: PlanOptions) -> Object:
         }
         for table in topology.tables
     ]
-    sharded = {"engine": topology.engine, "shards": options.count, "buckets": topology.buckets, "tables": tables}
-    return {"mode": options.mode, "sharded": sharded}
+    sharded = {"engine": topology.engine, "shards": options.count, "buckets": topology.buckets}
+    layout = {"unlistedTables": topology.unlisted_tables} if topology.engine == "citus" else {}
+    return {"mode": options.mode, "sharded": {**sharded, **layout, "tables": tables}}
 
 
 def _spec_problems(spec: Object, survey: Survey, mode: str) -> list[str]:

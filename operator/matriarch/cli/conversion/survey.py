@@ -3,14 +3,17 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from typing import cast
 
 from matriarch.cli.terminal import usage
 from matriarch.jobs.topology_spec import EngineName, Table, Topology
 from matriarch.sql.sessions import Connection
+from matriarch.topology.citus.hints import GUIDE, TRIGGER_PARAMETER
+from matriarch.topology.citus.review.run import Changes, Review, review_database
 from matriarch.topology.conversion.obstacles import default_engine, read_obstacles
 from matriarch.topology.conversion.shard_keys import read_proposal
+from matriarch.topology.engine import Obstacle
 
 _DATABASE = """
 SELECT datname, pg_catalog.pg_get_userbyid(datdba) AS owner, pg_catalog.pg_database_size(oid) AS size,
@@ -24,8 +27,7 @@ _ENGINE_NOTES = {
     "a second unique key, and only a Migration may change the schema. See docs/advanced/writers.md.",
     "fdw": "With fdw, a transaction writes to one shard, and some statements fail. The application's queries were not "
     "checked: read docs/advanced/shards.md, and test it on a converted copy.",
-    "citus": "The application's queries were not checked: read docs/advanced/shards.md, and test it on a "
-    "converted copy.",
+    "citus": f"The application's queries were not checked: read {GUIDE}, and test it on a converted copy.",
 }
 
 
@@ -37,6 +39,7 @@ class PlanOptions:
     buckets: int = 12
     tables: tuple[Table, ...] = ()
     unenforced: bool = False
+    allow_triggers: bool = False
     image: str | None = None
     target: str | None = None
     backup: str | None = None
@@ -50,6 +53,8 @@ class Survey:
     locale: dict[str, str]  # fields of `spec.bootstrap`
     obstacles: tuple[str, ...] = ()
     notes: tuple[str, ...] = ()
+    changes: Changes = field(default_factory=Changes)
+    has_citus: bool = False  # in the source's image
 
 
 def parse_engine(text: str | None) -> EngineName | None:
@@ -73,10 +78,9 @@ def parse_tables(entries: Sequence[str]) -> tuple[Table, ...]:
 
 async def survey_database(session: Connection, options: PlanOptions, *, whole_server: bool) -> Survey:
     (database,) = await session.fetch(_DATABASE)
-    available = await default_engine(session, options.mode)
     is_sharded = options.mode == "sharded"
     topology = Topology(
-        engine=options.engine or available,
+        engine=(options.engine or "citus") if is_sharded else "pglogical",
         database=database["datname"],
         owner=database["owner"],
         members=(),
@@ -84,24 +88,29 @@ async def survey_database(session: Connection, options: PlanOptions, *, whole_se
         buckets=options.buckets,
         home_writer=None if is_sharded else "w1",
     )
+    review = Review()
+    if topology.engine == "citus":
+        topology = replace(topology, unlisted_tables="coordinator")
+        review = await review_database(session, topology)
     found = await read_obstacles(session, topology, whole_server=whole_server)
-    notes = [_ENGINE_NOTES[topology.engine]]
+    notes = [_ENGINE_NOTES[topology.engine], *review.notes]
     if options.unenforced:
         accepted = {obstacle.unenforced for obstacle in found}
-        notes += [f"Accepted by --unenforced: {obstacle.message}" for obstacle in found if obstacle.unenforced]
+        lost = (each for each in found if each.unenforced and each.foreign_key not in review.kept_keys)
+        notes += [f"Accepted by --unenforced: {obstacle.message}" for obstacle in lost]
         tables = (replace(table, unenforced=(table.schema, table.name) in accepted) for table in topology.tables)
         topology = replace(topology, tables=tuple(tables))
         found = await read_obstacles(session, topology, whole_server=whole_server)
-    obstacles = [each.message + (" (--unenforced sets that.)" if each.unenforced else "") for each in found]
+    if options.allow_triggers:
+        triggers = [obstacle for obstacle in found if obstacle.parameter == TRIGGER_PARAMETER]
+        notes += [f"Accepted by --allow-triggers: {obstacle.message}" for obstacle in triggers]
+        found = [obstacle for obstacle in found if obstacle not in triggers]
+    obstacles = [_with_option(obstacle, review) for obstacle in found]
     if is_sharded and not topology.tables:
         obstacles.append("No table has a key to shard by. Name the tables with --table TABLE=COLUMN.")
     elif is_sharded and not options.tables:
         root = topology.tables[0]
         notes.append(f"The proposed tables follow the foreign keys to {root.name}.{root.key}. --table replaces them.")
-    if topology.engine == "citus" and available != "citus" and options.image is None:
-        obstacles.append(
-            "The source has no Citus. Name an image that has it with --image; see docs/advanced/shards.md."
-        )
     locale = {"encoding": database["encoding"]} if database["encoding"] != "UTF8" else {}
     if database["provider"] == "i":
         locale |= {"localeProvider": "icu", "locale": database["locale"]}
@@ -114,4 +123,17 @@ async def survey_database(session: Connection, options: PlanOptions, *, whole_se
         locale=locale,
         obstacles=tuple(obstacles),
         notes=tuple(notes),
+        changes=review.changes,
+        has_citus=await default_engine(session, options.mode) == "citus",
     )
+
+
+def _with_option(obstacle: Obstacle, review: Review) -> str:
+    """Add how this command removes the obstacle."""
+    if obstacle.foreign_key in review.kept_keys:
+        return f"{obstacle.message} (The printed SQL keeps this key.)"
+    if obstacle.unenforced:
+        return f"{obstacle.message} (--unenforced sets that.)"
+    if obstacle.parameter == TRIGGER_PARAMETER:
+        return f"{obstacle.message} (--allow-triggers sets the parameter.)"
+    return obstacle.message

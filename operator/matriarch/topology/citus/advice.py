@@ -13,7 +13,8 @@ from matriarch.topology.citus.settings import describe_readers, read_setting_rea
 from matriarch.topology.citus.unenforced import MARKER
 from matriarch.topology.engine import Problem
 
-_NAMES_LENGTH = 2600  # for all keys; a condition's message has at most 4096 characters
+_NAMES_LENGTH = 2200  # for all keys; a condition's message has at most 4096 characters
+_FORWARDING = "Unless unlistedTables is coordinator, also set the parameter citus.propagate_set_commands to local."
 
 # The shard key's column number is part of a stored expression. Unlike column_to_column_name(), this takes no lock.
 _ON_SHARDS = """
@@ -50,7 +51,7 @@ async def read_differences(session: Connection, shard_keys: Mapping[int, int | N
         async with session.transaction():
             await session.execute("SELECT set_config('lock_timeout', '200ms', true)")
             if readers := await read_setting_readers(session, shard_keys):
-                problems.insert(0, Problem("SettingsNotForwarded", describe_readers(readers)))
+                problems.insert(0, Problem("SettingsNotForwarded", f"{describe_readers(readers)} {_FORWARDING}"))
     return tuple(problems)
 
 

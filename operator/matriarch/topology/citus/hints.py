@@ -20,13 +20,15 @@ _WAYS_OUT = {
         "Add a plain column, fill it, and then set its default to nextval() of a new sequence"
     ),
     r"(involving|table with) identity column": (
-        f"Drop the identity, undistribute the table, and add the identity again, as in {GUIDE}#identity-columns"
+        f"Drop the identity on the coordinator alone, and add it again afterwards, as in {GUIDE}#identity-columns"
     ),
     r"modifying the partition value": (
         "Leave the shard key out of SET, even if its value is the same. To change it, delete the row and insert it "
         f"again. See {GUIDE}#orms"
     ),
     r"complex joins are only supported|requires repartitioning": "Join the sharded tables on their shard keys too",
+    r"recursive CTEs": "Filter each sharded table in the query by the same value of its shard key",
+    r"distributed query with FOR UPDATE": "Filter by one value of the shard key",
 }
 
 

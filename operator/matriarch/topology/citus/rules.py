@@ -7,6 +7,7 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 
 from matriarch.common.errors import Refused
 from matriarch.jobs.topology_spec import Table, Topology
+from matriarch.topology.citus.hints import ALLOW_TRIGGERS, TRIGGER_PARAMETER
 from matriarch.topology.citus.schema import ForeignKey, Kind, Name, Relation, crosses_shards, label, sharded_tables
 from matriarch.topology.engine import Obstacle
 
@@ -48,10 +49,8 @@ def _table_obstacles(relation: Relation, kind: Kind, table: Table | None) -> Ite
         return
     if kind == "local":
         return
-    unsupported = [f"the trigger {name}" for name in relation.triggers if kind != "managed"]
-    unsupported += [f"a subquery in the policy {name}" for name in relation.subquery_policies]
-    if relation.kind != "reference" and unsupported:
-        yield Obstacle(f"Table {shown} has {' and '.join(unsupported)}, which Citus refuses. Drop that.")
+    if relation.kind != "reference":
+        yield from _code_obstacles(relation, kind)
     is_rebuilt = kind == "managed" or (kind == "sharded" and relation.kind != "local")
     if is_rebuilt and relation.dependents:
         yield Obstacle(
@@ -81,6 +80,18 @@ def _table_obstacles(relation: Relation, kind: Kind, table: Table | None) -> Ite
                 yield Obstacle(message, unenforced=relation.name)
 
 
+def _code_obstacles(relation: Relation, kind: Kind) -> Iterator[Obstacle]:
+    shown = label(relation.name)
+    if relation.triggers and kind != "managed":
+        message = f"The {kind} table {shown} has the trigger {' and '.join(relation.triggers)}. {ALLOW_TRIGGERS}."
+        yield Obstacle(message, parameter=TRIGGER_PARAMETER)
+    for policy in relation.subquery_policies:
+        yield Obstacle(
+            f"The policy {policy} of table {shown} has a subquery, which Citus refuses. Compare a column of the row "
+            "with a setting instead."
+        )
+
+
 def foreign_key_obstacles(
     key: ForeignKey, sharded: Mapping[Name, Table], relations: Mapping[Name, Relation], pending: Collection[Name] = ()
 ) -> Iterator[Obstacle]:
@@ -91,18 +102,20 @@ def foreign_key_obstacles(
     unchanged = [r for r in ends if r.name not in sharded and r.name not in pending]
     if target is not None and crosses_shards(key, sharded):
         if not (table := source or target).unenforced:
+            fix = "Add the shard key to it" if source else f"Shard both tables by one tenant, or unlist {target.name}"
             message = (
-                f"{subject} crosses shards. Shard both tables by its columns, or set `unenforced: true` for "
-                f"{table.name} to leave it out."
+                f"{subject} crosses shards. {fix}. With `unenforced: true` for {table.name}, it is neither checked "
+                "nor cascaded."
             )
-            yield Obstacle(message, unenforced=(table.schema, table.name))
+            yield Obstacle(message, unenforced=(table.schema, table.name), foreign_key=(key.table, key.name))
     elif staying := [r for r in unchanged if r.kind == "local" and not r.can_be_reference]:
         yield Obstacle(
             f"{subject} cannot be enforced, because {label(staying[0].name)} stays on the coordinator: it has "
             "partitions, inheritance or another owner. Shard it, or drop the foreign key."
         )
     elif source is not None and source.key in key.columns and _OVERWRITES_COLUMNS.search(key.definition):
-        yield Obstacle(f"{subject} would overwrite the shard key {source.key}. Make it CASCADE or RESTRICT.")
+        message = f"{subject} includes the shard key {source.key}, so Citus refuses SET. Make it CASCADE or RESTRICT."
+        yield Obstacle(message, foreign_key=(key.table, key.name))
     elif source and target and len({r.columns.get(sharded[r.name].key or "") for r in ends}) > 1:
         yield Obstacle(f"{subject} joins shard keys of different types. Give both the same type.")
 
@@ -113,7 +126,8 @@ def refusal(obstacles: Sequence[Obstacle]) -> Refused:
     if len(accepted := [obstacle.unenforced for obstacle in obstacles if obstacle.unenforced]) > 3:
         summary = (
             f"{len(accepted)} unique or foreign keys cannot be enforced across shards. Add the shard key to them in a "
-            f"new migration, or set `unenforced: true` for {', '.join(sorted(set(map(label, accepted))))}."
+            "new migration (`matriarch topology plan` prints it for foreign keys), or set `unenforced: true` for "
+            f"{', '.join(sorted(set(map(label, accepted))))}."
         )
         messages = [summary, *(obstacle.message for obstacle in obstacles if not obstacle.unenforced)]
     return Refused(" ".join(messages), reason=NOT_SHARDABLE)

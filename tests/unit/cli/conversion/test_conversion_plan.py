@@ -54,6 +54,25 @@ def test_all_obstacles_in_the_spec_are_listed():
     assert len(plan(cluster(version="18", backup={}, parameters={"track_commit_timestamp": "off"})).obstacles) == 3
 
 
+@pytest.mark.parametrize(
+    ("spec", "image", "has_citus", "obstacles"),
+    [
+        ({}, None, False, 0),
+        ({"image": "own"}, None, False, 1),
+        ({"image": "own"}, None, True, 0),
+        ({"image": "own"}, "citus", False, 0),
+    ],
+)
+def test_only_an_inherited_image_without_citus_is_an_obstacle(spec, image, has_citus, obstacles):
+    topology = Topology(engine="citus", database="app", owner="app", members=(), unlisted_tables="coordinator")
+    survey = Survey(topology=topology, version="17", size_bytes=0, locale={}, has_citus=has_citus)
+    options = PlanOptions(mode="sharded", image=image, allow_triggers=True)
+    result = plan_conversion(survey, options, cluster(parameters={"work_mem": "8MB"}, **spec), (), datetime.now(UTC))
+    assert len(result.obstacles) == obstacles
+    assert result.cluster["spec"]["parameters"] == {"work_mem": "8MB", "citus.enable_unsafe_triggers": "on"}
+    assert not refusals(DatabaseCluster.model_validate(result.cluster))
+
+
 @pytest.mark.parametrize("target", ["shop", "Shop2", "a" * 37])
 def test_an_unusable_name_is_refused(target):
     with pytest.raises(Refused):

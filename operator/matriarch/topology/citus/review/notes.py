@@ -1,0 +1,105 @@
+"""Describe how an application's tables will behave differently on Citus, each time with the way out. Pure."""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Iterable, Iterator, Sequence
+
+from matriarch.common.plural import counted
+from matriarch.topology.citus.hints import GUIDE
+from matriarch.topology.citus.review.facts import SchemaFacts
+from matriarch.topology.citus.review.tenant_keys import TenantKey, lossless_tables, parse_options
+from matriarch.topology.citus.schema import crosses_shards, label
+from matriarch.topology.citus.settings import describe_readers
+
+_MOST_NAMED = 12
+
+_TIME_ZONE = (
+    "A session's time zone does not reach the shards. If the application sets one, use "
+    "`ALTER ROLE CURRENT_USER SET timezone = 'ZONE'`, or `SET LOCAL timezone` in each transaction."
+)
+_QUERIES = (
+    "Citus refuses an UPDATE that assigns the shard key, even its current value, as ORMs do that save every column. "
+    "Leave it out of SET. A join of two sharded tables must also compare their shard keys, and SELECT FOR UPDATE "
+    f"and WITH RECURSIVE must filter each sharded table by one value of its key. See {GUIDE}#orms."
+)
+_PRISMA = (
+    "Prisma: leave the shard key out of an update's `data`. To change a relation that includes the shard key, set its "
+    "other field, because `connect` and `disconnect` assign both."
+)
+_DJANGO = (
+    "Django: add the printed module, and put any printed SQL into a RunSQL migration. For a new installation, create "
+    "the cluster without `tables`, run `manage.py migrate`, and then add `tables`."
+)
+
+
+def review_notes(facts: SchemaFacts, keys: Sequence[TenantKey]) -> list[str]:
+    notes = [*_layout_notes(facts), *_column_notes(facts), _TIME_ZONE]
+    if facts.setting_readers:
+        notes.append(describe_readers(facts.setting_readers, limit=None))
+    notes.append(_QUERIES)
+    if facts.uses_prisma:
+        notes.append(_PRISMA)
+    if facts.uses_django:
+        notes.append(_DJANGO)
+    return [*notes, *_key_notes(facts, keys)]
+
+
+def _layout_notes(facts: SchemaFacts) -> Iterator[str]:
+    if copied := _names(label(name) for name, table in facts.tables.items() if table.kind == "reference"):
+        yield f"These tables are copied to every shard, and each takes one writer at a time: {copied}."
+    managed = _names(label(name) for name, table in facts.tables.items() if table.kind == "managed")
+    if managed:
+        yield f"These tables stay on the coordinator, but Citus manages them for their foreign keys: {managed}."
+    yield (
+        "On sharded, copied and managed tables, Citus refuses some functions in updates, as in "
+        "`SET at = coalesce(at, now())` and `DO UPDATE SET at = now()`. Pass such values as parameters."
+    )
+
+
+def _column_notes(facts: SchemaFacts) -> Iterator[str]:
+    nullable = [name for name in facts.sharded if facts.shard_key(name) not in facts.tables[name].not_null]
+    if columns := _names(f"{label(name)}.{facts.shard_key(name)}" for name in nullable):
+        yield f"These shard keys allow NULL, but Citus refuses such rows: {columns}. Always give them a value."
+    narrow = _names(
+        f"{label(name)}.{column}"
+        for name, table in facts.tables.items()
+        for column in table.identities
+        if table.kind != "local" and table.columns[column] != "bigint"
+    )
+    if narrow:
+        yield (
+            f"Citus refuses to widen these identity columns later: {narrow}. If one may run out, first run "
+            f"`ALTER TABLE TABLE_NAME ALTER COLUMN_NAME TYPE bigint`. See {GUIDE}#identity-columns."
+        )
+
+
+def _key_notes(facts: SchemaFacts, keys: Sequence[TenantKey]) -> Iterator[str]:
+    kept = {key.original for key in keys}
+    with_shard_key = [
+        key
+        for key in facts.foreign_keys
+        if key.table in facts.sharded
+        and (key in kept or (facts.shard_key(key.table) in key.columns and not crosses_shards(key, facts.sharded)))
+    ]
+    changed = (key.name for key in with_shard_key if parse_options(key).on_update not in ("NO ACTION", "RESTRICT"))
+    if names := _names(changed):
+        prisma = " In schema.prisma, that is `onUpdate: NoAction`." if facts.uses_prisma else ""
+        yield f"These keys become ON UPDATE NO ACTION, so changing a value that they refer to fails: {names}.{prisma}"
+    if keys:
+        yield (
+            f"The printed SQL keeps {counted(len(keys), 'foreign key')} and the ON DELETE actions. A row can then "
+            "refer only to rows with the same shard key. The SQL locks its tables while it checks their rows."
+        )
+    if any(key.options.cleared for key in keys):
+        yield "The printed SQL replaces ON DELETE SET NULL or SET DEFAULT by a trigger, which needs --allow-triggers."
+    lossless = lossless_tables(facts, kept)
+    if lossless and len(lossless) < len(facts.sharded):
+        options = " ".join("--table " + shlex.quote(f"{label(name)}={facts.shard_key(name)}") for name in lossless)
+        yield f"To keep every foreign key, and every unique key except the rows' ids, shard fewer tables: {options}"
+
+
+def _names(names: Iterable[str]) -> str:
+    listed = list(names)
+    more = f" and {len(listed) - _MOST_NAMED} more" if len(listed) > _MOST_NAMED else ""
+    return ", ".join(listed[:_MOST_NAMED]) + more
