@@ -6,38 +6,20 @@ import contextlib
 import secrets
 import shutil
 from collections.abc import Iterator
-from dataclasses import dataclass
 from pathlib import Path
-from typing import TYPE_CHECKING, ClassVar
+from typing import ClassVar
 
 from dev.host import run
 from dev.machine.ports import free_port
 from dev.servers import s3
-from dev.servers.storeserver import StoreServer
 from dev.toolchain import programs
-
-if TYPE_CHECKING:
-    from types_boto3_s3 import S3Client
 
 BUCKET = "backups"
 _LOOPBACK = "127.0.0.1"
 _START_TIMEOUT = 120.0
 
 
-@dataclass(frozen=True)
-class _Server(StoreServer):
-    folder: str
-    address: str
-    port: int
-    access_key: str
-    secret_key: str
-    tls: bool = False
-
-    def client(self) -> S3Client:
-        return s3.connect(self.endpoint, self.access_key, self.secret_key)
-
-
-class Garage(_Server):
+class Garage(s3.S3Compatible):
     """Garage ignores If-None-Match, and has no versioning."""
 
     program: ClassVar[str] = "garage"
@@ -70,7 +52,7 @@ class Garage(_Server):
         run(*garage, "bucket", "allow", "--read", "--write", "--key", self.access_key, BUCKET, timeout=60)
 
 
-class SeaweedFs(_Server):
+class SeaweedFs(s3.S3Compatible):
     program: ClassVar[str] = "weed"
 
     def create(self) -> None:

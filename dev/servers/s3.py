@@ -59,10 +59,9 @@ def connect(endpoint: str, access_key: str, secret_key: str, ca_file: Path | Non
 
 
 @dataclass(frozen=True, slots=True)
-class S3Server(StoreServer):
-    """An S3 server. After `stop`, `start` brings it back with the same data, keys and address."""
+class S3Compatible(StoreServer):
+    """The address and keys of any server that implements the S3 API."""
 
-    program: ClassVar[str] = NAME
     folder: str
     address: str
     port: int
@@ -73,6 +72,12 @@ class S3Server(StoreServer):
     def client(self) -> S3Client:
         """A client with the server's own keys; it does not retry, so that a test sees what happens."""
         return connect(self.endpoint, self.access_key, self.secret_key, self.ca_file)
+
+
+class S3Server(S3Compatible):
+    """versitygw. After `stop`, `start` brings it back with the same data, keys and address."""
+
+    program: ClassVar[str] = NAME
 
     def make_bucket(self, name: str, *, versioning: bool = False, object_lock: bool = False) -> None:
         """Create a bucket unless it exists."""
