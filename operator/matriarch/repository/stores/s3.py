@@ -24,7 +24,7 @@ from typing import TYPE_CHECKING, Any, Literal, TypeVar
 from matriarch.common.errors import Corrupt, MatriarchError, Refused
 from matriarch.common.reasons import Reason
 from matriarch.repository.spec import S3Store
-from matriarch.repository.stores import s3_listing
+from matriarch.repository.stores import s3_listing, s3_retries
 from matriarch.repository.stores.base import (
     MAX_GET_BYTES,
     BatchDeleter,
@@ -178,7 +178,7 @@ class S3(RemoteStore[S3Store, "S3Client"], BatchDeleter, MayOverwrite):
         if self._conditions != "enforced" and self._lists(key):
             raise ObjectExists(key)
 
-    def send_conditionally(self, request: Callable[..., object]) -> None:
+    def _send_conditionally(self, key: str, request: Callable[..., object]) -> None:
         """Send a request that creates an object, with If-None-Match unless the server rejects that header."""
         if self._conditions != "rejected":
             try:
@@ -190,34 +190,54 @@ class S3(RemoteStore[S3Store, "S3Client"], BatchDeleter, MayOverwrite):
                 if self._conditions == "enforced":  # The caller relied on the condition, and did not check the key.
                     raise no_conditional_writes(self.address) from error
             self._conditions = "rejected"
+            self.require_absent(key)
         request()
 
-    def put(self, key: str, data: bytes, *, if_absent: bool = False) -> None:
-        if if_absent:
-            self.require_absent(key)
-        request = {**self.locate(key), **self.protection(key), "Body": data, "ContentMD5": md5(data)}
+    def create(self, key: str, request: Callable[..., object], is_ours: Callable[[], bool]) -> None:
+        """Send a request that creates an object, with retries. Raises ObjectExists if another writer has the key.
+
+        `is_ours` returns whether the stored object came from this request.
+        """
         lost = False  # whether an earlier attempt may have succeeded, so that an existing object may be ours
+
+        def before_retry() -> None:
+            nonlocal lost
+            lost = True
+            self.require_absent(key)
 
         def once() -> None:
             nonlocal lost
+            self.require_absent(key)
             try:
-                if if_absent:
-                    self.send_conditionally(partial(self.client.put_object, **request))
-                else:
-                    self.client.put_object(**request)
-            except Refused:
+                with s3_retries.checked_by(before_retry):
+                    self._send_conditionally(key, request)
+            except (ObjectExists, MatriarchError):
                 raise
             except Exception as error:
-                no_answer = getattr(error, "response", None) is None
-                lost = lost or may_have_worked(error)  # record this before the check, which may also fail
+                lost = lost or may_have_worked(error)  # record this before the checks, which may also fail
                 # A server that rejects early may disconnect before its error is read, so check for the object.
-                taken = if_absent and (is_precondition_failed(error) or (no_answer and self.size(key) is not None))
-                if not taken:
-                    raise
-                if not (lost and self.get(key) == data):
+                no_answer = getattr(error, "response", None) is None
+                if is_precondition_failed(error) or (no_answer and self.size(key) is not None):
                     raise ObjectExists(key) from None
+                # After a lost response, a multipart upload may be missing because it was completed.
+                if not (lost and is_missing(error) and is_ours()):
+                    raise
 
-        self.call(once)
+        try:
+            self.call(once)
+        except ObjectExists:
+            if not (lost and is_ours()):
+                raise
+
+    def put(self, key: str, data: bytes, *, if_absent: bool = False) -> None:
+        def request(**condition: Any) -> None:
+            self.client.put_object(**arguments, **condition)
+
+        arguments = {**self.locate(key), **self.protection(key), "Body": data, "ContentMD5": md5(data)}
+        if if_absent:
+            self.create(key, request, is_ours=lambda: self.get(key) == data)
+        else:
+            self.call(request)
 
     def upload(self, key: str, *, estimate: int, part: int | None = None) -> MultipartUpload:
         return MultipartUpload(self, key, estimate, part)
@@ -379,6 +399,8 @@ def _client(spec: S3Store, connections: int) -> S3Client:
     hooks = HierarchicalEmitter()
     hooks.register_first(s3_listing.EVENT, s3_listing.before_parse)
     hooks.register("before-sign.s3.DeleteObjects", _use_content_md5)
+    for event in s3_retries.EVENTS:
+        hooks.register(event, s3_retries.on_request_created)
     chain = botocore.session.Session(event_hooks=hooks)
     # Without keys, botocore looks up a role. A timeout counts as having none and fails the Job permanently.
     chain.set_config_variable("metadata_service_num_attempts", 3)
@@ -485,23 +507,8 @@ class MultipartUpload:
     def _complete(self) -> None:
         parts: Any = [{"ETag": tag, "PartNumber": number} for number, tag in enumerate(self._sent, 1)]
         request = {**self._target, "UploadId": str(self._id), "MultipartUpload": {"Parts": parts}}
-        self._store.require_absent(self._key)
-        lost = False  # as in `put`
-
-        def once() -> None:
-            nonlocal lost
-            try:
-                self._store.send_conditionally(partial(self._store.client.complete_multipart_upload, **request))
-            except Exception as error:
-                lost = lost or may_have_worked(error)
-                # After a lost response, the upload may be missing because it was completed.
-                if lost and (is_missing(error) or is_precondition_failed(error)) and self._is_there():
-                    return
-                if is_precondition_failed(error):
-                    raise ObjectExists(self._key) from None
-                raise
-
-        self._store.call(once)
+        complete = partial(self._store.client.complete_multipart_upload, **request)
+        self._store.create(self._key, complete, is_ours=self._is_there)
         self._id = None  # nothing is left to abort
 
     def _is_there(self) -> bool:

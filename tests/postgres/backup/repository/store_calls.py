@@ -65,3 +65,12 @@ CALLS: dict[str, Callable[[S3], Any]] = {
     "delete nothing": lambda s: s.delete("nowhere"),
     "unfinished": lambda s: [u.key for u in s.unfinished()],
 }
+
+
+def completes(request):
+    return request.method == "POST" and "uploadId" in request.target
+
+
+def creates_object(request):
+    """Return whether this is the request that creates the object."""
+    return completes(request) or (request.method == "PUT" and "partNumber" not in request.target)

@@ -18,12 +18,15 @@ from dev.servers import other_s3
 from matriarch.common.errors import Refused, Unavailable
 from matriarch.repository import catalog, ownership
 from matriarch.repository.spec import StoreSpec
+from matriarch.repository.stores.base import ObjectExists
 from matriarch.repository.stores.factory import open_store
 from matriarch.repository.stores.s3 import S3
 from tests.postgres.backup import faultproxy
 from tests.postgres.backup.bed import do_restore, make_backup, rows, s3_spec
+from tests.postgres.backup.faultproxy import Fault
 from tests.postgres.backup.physbed import physical_backup, physical_restore, started
 from tests.postgres.backup.repository.dialects import RejectsConditions
+from tests.postgres.backup.repository.store_calls import creates_object
 from tests.postgres.backup.repository.test_stores import (
     test_an_aborted_upload_leaves_nothing,
     test_files_that_a_desktop_left_are_not_listed,
@@ -160,6 +163,46 @@ def test_a_claim_that_stalls_after_its_check_is_not_overtaken(spec, store, monke
         rival_finished.set()
         first.result()
     assert ownership.read_owner(store).system_identifier == "1"
+
+
+PART = 5 << 20
+both_upload_sizes = pytest.mark.parametrize("size", [10, PART + 10], ids=["one request", "in parts"])
+
+
+def upload_through(proxy, spec, size):
+    store = S3(replace(spec, endpoint=proxy.server.endpoint))
+    store.refuses_overwrite("probe", b"")
+    upload = store.upload("logical/dump", estimate=size, part=PART)
+    upload.write(bytes(size))
+    return upload
+
+
+@without_conditions
+@both_upload_sizes
+@pytest.mark.parametrize("fault", [Fault.ERROR, Fault.NOWHERE], ids=["retry by botocore", "retry by the store"])
+def test_a_retry_does_not_overwrite_the_object_of_a_successor(server, spec, store, size, fault):
+    def let_successor_write(request):
+        if creates_object(request) and not proxy.faulted:
+            store.put("logical/dump", b"successor", if_absent=True)
+        return creates_object(request)
+
+    with faultproxy.before(server) as proxy:
+        upload = upload_through(proxy, spec, size)
+        proxy.inject(1, fault, matching=let_successor_write)
+        with pytest.raises(ObjectExists):
+            upload.finish()
+        upload.abort()
+    assert store.get("logical/dump") == b"successor"
+
+
+@both_upload_sizes
+def test_a_retry_recognizes_its_own_object(server, spec, store, size):
+    with faultproxy.before(server) as proxy:
+        upload = upload_through(proxy, spec, size)
+        proxy.inject(1, Fault.LOST, matching=creates_object)
+        upload.finish()
+        assert proxy.faulted
+    assert store.get("logical/dump") == bytes(size)
 
 
 @without_conditions

@@ -21,8 +21,16 @@ from matriarch.repository.stores.s3 import S3
 from tests.postgres.backup import faultproxy
 from tests.postgres.backup.bed import s3_spec
 from tests.postgres.backup.faultbed import FastRetries, Place, count, proxy, rounds
-from tests.postgres.backup.faultproxy import TRANSIENT, Fault, FaultProxy, Request
-from tests.postgres.backup.repository.store_calls import BIG, CALLS, SMALL, abort_upload, upload
+from tests.postgres.backup.faultproxy import TRANSIENT, Fault, FaultProxy
+from tests.postgres.backup.repository.store_calls import (
+    BIG,
+    CALLS,
+    SMALL,
+    abort_upload,
+    completes,
+    creates_object,
+    upload,
+)
 
 __all__ = ["proxy"]
 
@@ -128,10 +136,6 @@ def test_aborting_an_upload_never_fails(fault: Fault, fresh: Callable[[], Place]
     assert list(place.direct.unfinished()) == []
 
 
-def completes(request: Request) -> bool:
-    return request.method == "POST" and "uploadId" in request.target
-
-
 def test_error_in_a_200_response_to_a_completion_is_detected(fresh: Callable[[], Place]) -> None:
     place = fresh()
     place.proxy.inject(1, Fault.ERROR_IN_200, matching=completes)
@@ -141,11 +145,6 @@ def test_error_in_a_200_response_to_a_completion_is_detected(fresh: Callable[[],
     with pytest.raises(Unavailable):
         upload("other", BIG)(place.proxied())
     assert "other" not in contents(place)
-
-
-def creates_object(request: Request) -> bool:
-    """Return whether this is the request that creates the object."""
-    return completes(request) or (request.method == "PUT" and "partNumber" not in request.target)
 
 
 # The protocol makes completion idempotent: a server may report success even if the object was replaced since.
