@@ -9,7 +9,8 @@ from matriarch.backup.postgresql.wal_archive import main as archiver
 from matriarch.backup.postgresql.wal_archive.config import ArchiveConfig
 from matriarch.common.cancellation import StopFlag
 from matriarch.common.errors import Refused
-from matriarch.repository.stores.credentials import read_secret, require_entries
+from matriarch.repository.stores.credentials import describe_missing, read_secret
+from matriarch.repository.stores.remote import RemoteStore
 from matriarch.resources import archive
 from matriarch.resources.pod import pod, pod_hash
 from matriarch.resources.store_secrets import SecretFiles, files_of, secrets_in
@@ -36,7 +37,7 @@ def test_jobs_and_instances_read_the_same_keys(secret, tmp_path):
     (of_job,) = files_of(b.defaults.wal_archive.store)
     assert {file: secret[key] for key, file in of_job.spelled_as(secret).files.items()} == expected
     folder = mount(b, secret, tmp_path)
-    require_entries(folder, agent_config(b).archive.credentials)
+    assert describe_missing(folder, agent_config(b).archive.credentials) == ""
     assert {file: read_secret(folder, file) for file in expected} == expected
 
 
@@ -54,10 +55,11 @@ def test_jobs_and_instances_read_the_same_keys(secret, tmp_path):
         ),
     ],
 )
-def test_archiver_names_a_missing_key_and_does_not_use_the_cloud_identity(
-    store, secret, missing, tmp_path, monkeypatch
-):
-    monkeypatch.setattr(archiver, "open_store", lambda *_, **__: pytest.fail("the store was opened"))
+def test_archiver_without_a_cloud_identity_names_the_missing_key(store, secret, missing, tmp_path, monkeypatch):
+    def no_identity(_):
+        raise Refused("There are no credentials.", reason="CredentialsMissing")
+
+    monkeypatch.setattr(RemoteStore, "client", property(no_identity))
     b = blueprint(ARCHIVE | {"stores": [{"name": "main", **store}]})
     settings = agent_config(b).archive
     config = config_for(fake_instance(tmp_path, settings), settings, credentials=mount(b, secret, tmp_path))

@@ -9,9 +9,6 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from pathlib import Path
 
-from matriarch.common.errors import Refused
-from matriarch.common.reasons import Reason
-
 ALTERNATIVE = ".alternative"
 """The suffix of a file that holds the same entry under its other name in the Secret, such as AWS_ACCESS_KEY_ID."""
 
@@ -50,13 +47,13 @@ class SecretEntry:
     keys: tuple[str, ...]
 
 
-def require_entries(credentials: str, entries: Iterable[SecretEntry]) -> None:
-    """Raise Refused (CredentialsMissing) if a file is absent. The client would use the cloud identity instead."""
+def describe_missing(credentials: str, entries: Iterable[SecretEntry]) -> str:
+    """Name the Secret's keys whose files are absent or empty. Return "" if there are none."""
     missing = [entry for entry in entries if not read_secret(credentials, entry.file)]
-    if missing:
-        keys = " and no ".join(" or ".join(entry.keys) for entry in missing)
-        raise Refused(
-            f"Secret {missing[0].secret} does not exist, or has no {keys}. Add what is missing, or name other keys in "
-            "the store's credentials.",
-            reason=Reason.CREDENTIALS_MISSING,
-        )
+    if not missing:
+        return ""
+    keys = " and no ".join(" or ".join(entry.keys) for entry in missing)
+    return (
+        f"Secret {missing[0].secret} does not exist, or has no {keys}. Add what is missing, or name other keys in "
+        "the store's credentials."
+    )

@@ -13,7 +13,8 @@ from typing import ClassVar, Generic, TypeVar
 
 from matriarch.common.backoff import backoffs
 from matriarch.common.cancellation import StopFlag
-from matriarch.common.errors import MatriarchError, Unavailable
+from matriarch.common.errors import MatriarchError, Refused, Unavailable
+from matriarch.common.reasons import Reason
 from matriarch.common.store_kinds import Bucket
 
 T = TypeVar("T")
@@ -24,6 +25,7 @@ OUTAGE = 180.0  # seconds that a store may be unavailable before an operation fa
 PIECE = 1 << 20  # bytes that a read yields at once
 UPLOAD_MARK = "upload"  # metadata key that identifies the upload which created an object
 _FIRST, _LONGEST = 0.5, 10.0  # seconds between attempts
+_CREDENTIAL_REASONS = (Reason.CREDENTIALS_MISSING, Reason.CREDENTIALS_REFUSED)
 
 
 class RemoteStore(ABC, Generic[Spec, Client]):
@@ -42,6 +44,7 @@ class RemoteStore(ABC, Generic[Spec, Client]):
         self._prefix = self._key_prefix(spec.prefix)
         self._made: Client | None = None
         self._making = threading.Lock()
+        self.credentials_hint = ""  # the likely cause, which precedes any error about credentials
 
     @abstractmethod
     def _make_client(self) -> Client: ...
@@ -86,12 +89,22 @@ class RemoteStore(ABC, Generic[Spec, Client]):
     def call(self, once: Callable[[], T], *, outage: float | None = None) -> T:
         """Call `once`, retrying while the store is unavailable. Permanent errors are raised immediately."""
         limit = self._outage if outage is None else outage
-        return with_retries(once, self._explain, settled=self.SETTLED, limit=limit, stop=self._stop)
+        try:
+            return with_retries(once, self._explain, settled=self.SETTLED, limit=limit, stop=self._stop)
+        except Refused as error:
+            self._add_hint(error)
+            raise
+
+    def _add_hint(self, error: MatriarchError) -> None:
+        is_about_credentials = isinstance(error, Refused) and error.reason in _CREDENTIAL_REASONS
+        if is_about_credentials and self.credentials_hint not in str(error):  # Calls can be nested.
+            error.args = (f"{self.credentials_hint} {error}",)
 
     def _wait_to_resume(self, error: Exception, failing_since: float) -> None:
         """Pause after a broken read. Raise if the error is permanent, or no data has arrived for a whole outage."""
         explained = self._explain(error)
         if not isinstance(explained, Unavailable) or time.monotonic() - failing_since > self._outage:
+            self._add_hint(explained)
             raise explained from error
         self._stop.sleep(1.0)
 

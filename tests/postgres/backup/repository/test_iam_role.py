@@ -12,8 +12,12 @@ from pathlib import Path
 import pytest
 
 from dev.servers.s3 import S3Server
+from matriarch.backup.postgresql.wal_archive.config import ArchiveConfig
+from matriarch.backup.postgresql.wal_archive.main import open_wal_repository
+from matriarch.common.cancellation import StopFlag
 from matriarch.common.errors import Refused
-from matriarch.repository.spec import S3Store
+from matriarch.repository.spec import ClusterIdentity, S3Store, StoreSpec
+from matriarch.repository.stores.credentials import SecretEntry
 from matriarch.repository.stores.s3 import S3
 
 
@@ -81,3 +85,41 @@ def test_missing_role_is_reported_with_a_hint(s3server: S3Server, tmp_path: Path
     with pytest.raises(Refused, match="ServiceAccount an IAM role") as error:
         _store(s3server, tmp_path).check()
     assert error.value.reason == "CredentialsMissing"
+
+
+def _store_of_archiver(server, folder):
+    """Open the store as an archiver does whose Secret is missing, so that its mount is an empty folder."""
+    bucket = S3Store(bucket="backups", prefix=folder.name, endpoint=server.endpoint, credentials=str(folder))
+    config = ArchiveConfig(
+        cluster=ClusterIdentity(namespace="shop", name="orders", uid="1"),
+        store=StoreSpec(s3=bucket),
+        pgdata=str(folder),
+        credentials=(SecretEntry(file="access-key", secret="orders-s3", keys=("login",)),),
+    )
+    opened = []
+    open_wal_repository(config, 1, StopFlag(), given=(), on_open=opened.append)
+    return opened[0]
+
+
+def test_archiver_uses_the_role_if_its_secret_lacks_the_keys(s3server, received_tokens, tmp_path):
+    store = _store_of_archiver(s3server, tmp_path)
+    store.put("a", b"one", if_absent=True)
+    assert store.get("a") == b"one"
+    assert received_tokens
+
+
+def test_archiver_without_a_role_names_the_missing_key(s3server, tmp_path):
+    with pytest.raises(Refused, match=r"orders-s3.*login") as error:
+        _store_of_archiver(s3server, tmp_path)
+    assert error.value.reason == "CredentialsMissing"
+
+
+def test_archiver_names_the_missing_key_if_its_identity_can_only_list(s3server, tmp_path, monkeypatch):
+    access_key, secret_key = s3server.user("backups", "s3:ListBucket")
+    monkeypatch.setenv("AWS_ACCESS_KEY_ID", access_key)
+    monkeypatch.setenv("AWS_SECRET_ACCESS_KEY", secret_key)
+    store = _store_of_archiver(s3server, tmp_path)
+    with pytest.raises(Refused, match=r"orders-s3.*login"):
+        store.put("a", b"one", if_absent=True)
+    with pytest.raises(Refused, match=r"orders-s3.*login"):
+        list(store.pieces("a"))

@@ -36,8 +36,9 @@ from matriarch.common.throttle import Throttle
 from matriarch.repository.crypto.keys import Kek
 from matriarch.repository.spec import StoreSpec
 from matriarch.repository.stores.base import Store
-from matriarch.repository.stores.credentials import require_entries
+from matriarch.repository.stores.credentials import describe_missing
 from matriarch.repository.stores.factory import open_store
+from matriarch.repository.stores.remote import RemoteStore
 
 log = logging.getLogger("matriarch.archive")
 
@@ -72,10 +73,11 @@ def open_wal_repository(
             "give the archive's store its own key, or the private key.",
             reason=StoreReason.BAD_KEY,
         )
-    if (bucket := config.store.bucket) is not None:
-        require_entries(bucket.credentials, config.credentials)
     outage = _FOLLOWED_OUTAGE if config.mode == "follow" else _STORE_OUTAGE
     store = open_store(_with_folder(config, system), stop, outage=outage, connections=config.parallel + 2)
+    if isinstance(store, RemoteStore) and (bucket := config.store.bucket) is not None:
+        # A missing key is not yet an error, because the client then tries the Pod's cloud identity.
+        store.credentials_hint = describe_missing(bucket.credentials, config.credentials)
     store.check()
     on_open(store)
     pace = Throttle(config.max_rate, stop.sleep) if config.max_rate else _no_throttle
