@@ -91,6 +91,7 @@ class CapitalizesHeaders(FaultProxy):
 def test_a_completed_upload_is_recognized_by_capitalized_metadata(s3server, tmp_path):
     with faultproxy.before(s3server, CapitalizesHeaders) as proxy:
         store = s3(proxy.server, "backups", tmp_path / "credentials", prefix=tmp_path.name)
+        ownership.claim(store, None, "1", "now")  # The store now repeats a completion without checking the key.
         proxy.inject(1, Fault.LOST, matching=lambda request: request.method == "POST" and "uploadId=" in request.target)
         upload(store, "logical/big")
         assert proxy.completions == 2
