@@ -35,8 +35,8 @@ _KEYS = """
     FROM pg_index i, LATERAL (
         SELECT array_remove(array_agg(attname::text ORDER BY n), NULL) AS columns,
                json_agg(({comparison}) ORDER BY n) AS comparisons,
-               array_agg((SELECT opcnamespace = 'pg_catalog'::regnamespace FROM pg_opclass WHERE oid = indclass[n])
-                         ORDER BY n) AS built_in,
+               json_agg((SELECT opcnamespace = 'pg_catalog'::regnamespace FROM pg_opclass WHERE oid = indclass[n])
+                        ORDER BY n) AS built_in,
                bool_or(attgenerated <> '') IS TRUE AS has_generated_column,
                bool_and(attnotnull IS TRUE AND NOT EXISTS (
                    SELECT FROM pg_constraint
@@ -158,7 +158,8 @@ async def read_keys(session: Connection, oids: Iterable[int]) -> dict[int, list[
     """Return the keys of each of these tables, the primary key first."""
     keys: dict[int, list[UniqueKey]] = {oid: [] for oid in oids}
     for row in await session.fetch(_KEYS.format(comparison=_COMPARISON), list(keys)):
-        keys[row["table"]].append(UniqueKey(**dict(row, comparisons=_comparisons(row["comparisons"]))))
+        fields = dict(row, comparisons=_comparisons(row["comparisons"]), built_in=json.loads(row["built_in"]))
+        keys[row["table"]].append(UniqueKey(**fields))
     return keys
 
 

@@ -39,6 +39,16 @@ class CitusServers(Servers):
         finally:
             await session.close()
 
+    async def run_each(self, script: str) -> None:
+        """Run statements one by one in a transaction. Citus refuses DDL in a query with several statements."""
+        session = await self.client("co")
+        try:
+            async with session.transaction():
+                for statement in script.split(";"):
+                    await session.execute(statement)
+        finally:
+            await session.close()
+
     async def migrate(self, folder: Path, *scripts: str) -> DeployResult:
         """Append the scripts to the folder's migrations, and deploy it."""
         append_migrations(folder, scripts)

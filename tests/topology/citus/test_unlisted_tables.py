@@ -2,15 +2,18 @@
 
 from __future__ import annotations
 
+import asyncio
 import io
 from dataclasses import replace
 
 import asyncpg
 import pytest
 
-from matriarch.common.errors import Refused
 from matriarch.jobs.topology_spec import Table
+from matriarch.migrations.deploy import DeployFailed
 from matriarch.topology.citus import tables
+from matriarch.topology.citus.engine import repair_restored_shard
+from tests.insights.health.cli import document
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 
@@ -105,7 +108,7 @@ async def test_migrations_change_a_tables_kind_and_guard_its_rows(empty, tmp_pat
     assert (await empty.kinds())["job"] == "reference"
     assert await next_id(empty, "job") == 4
     await empty.migrate(tmp_path, "UPDATE basket SET state = gen_random_uuid()")
-    with pytest.raises(Refused):
+    with pytest.raises(DeployFailed, match="--allow-destructive"):
         await empty.migrate(tmp_path, "DO $$ BEGIN EXECUTE 'DEL' || 'ETE FROM basket'; END $$")
     assert await empty.value("co", "SELECT count(DISTINCT state) FROM basket") == 2
 
@@ -141,7 +144,7 @@ async def test_a_recreated_table_keeps_its_properties(empty, tmp_path):
         ALTER DEFAULT PRIVILEGES IN SCHEMA public GRANT DELETE ON TABLES TO pg_monitor;
         CREATE FUNCTION all_notes() RETURNS SETOF "Note" LANGUAGE sql AS 'TABLE "Note"'
     """)
-    with pytest.raises(Refused, match="all_notes"):
+    with pytest.raises(DeployFailed, match="all_notes"):
         await empty.migrate(tmp_path, 'ALTER TABLE "Note" ADD customer int REFERENCES customer')
     await empty.run("DROP FUNCTION all_notes")
     await empty.migrate(tmp_path)
@@ -165,13 +168,13 @@ async def test_a_foreign_key_from_plain_ddl_is_enforced_at_once(empty, tmp_path)
         ALTER TABLE job ADD CONSTRAINT link FOREIGN KEY (customer) REFERENCES customer
     """
     with pytest.raises(asyncpg.FeatureNotSupportedError, match="jobs"):
-        await empty.run(f"CREATE VIEW jobs AS TABLE job; {link}")
-    await empty.run(link)
+        await empty.run_each(f"CREATE VIEW jobs AS TABLE job; {link}")
+    await empty.run_each(link)
     assert await next_id(empty, "job") == 3
     with pytest.raises(asyncpg.ForeignKeyViolationError):
         await empty.run("DELETE FROM customer")
     await empty.run("ALTER TABLE job DROP CONSTRAINT link")
-    await empty.run("""
+    await empty.run_each("""
         CREATE TABLE brand (id int GENERATED ALWAYS AS IDENTITY PRIMARY KEY);
         INSERT INTO brand DEFAULT VALUES;
         ALTER TABLE basket ADD brand int REFERENCES brand;
@@ -200,6 +203,43 @@ async def test_the_coordinator_connects_to_itself_as_any_role(empty, tmp_path):
     with pytest.raises(asyncpg.InvalidPasswordError):
         await asyncpg.connect(empty.url("co", "loader", "wrong"))
     assert not await empty.sql("co", "SELECT 1 FROM pg_hba_file_rules WHERE auth_method = 'trust'")
+
+
+async def test_set_local_is_forwarded_and_never_repeats_a_write(empty, tmp_path):
+    await open_shop(empty, tmp_path)
+    for table in ("purchase", "customer"):
+        with pytest.raises(asyncpg.InternalServerError, match="from a query on a shard"):
+            await empty.run(f"SET LOCAL timezone = 'Asia/Tokyo'; INSERT INTO {table} VALUES (7)")
+        assert await empty.value("co", f"SELECT count(*) FROM {table}") == 2
+    session = await empty.client("co")
+    try:
+        await session.execute("BEGIN")
+        await session.execute("SET LOCAL timezone = 'Asia/Tokyo'")
+        assert await session.fetchval("SELECT extract(hour FROM to_timestamp(id)) FROM purchase WHERE id = 1") == 9
+    finally:
+        await session.close()
+
+
+async def test_expired_rows_are_cleaned_up(empty, tmp_path):
+    await open_shop(empty, tmp_path)
+    for table in ("basket", "purchase"):
+        await empty.run(f"ALTER TABLE {table} ADD expires timestamptz")
+        await empty.run(f"UPDATE {table} SET expires = now() - interval '1 year' WHERE id = 1")
+    rules = ("--cleanup", "basket.expires", "--cleanup", "purchase.expires")
+    await asyncio.to_thread(document, "maintain", "--url", empty.url("co"), "--task", "cleanup", *rules)
+    for table in ("basket", "purchase"):
+        assert await empty.value("co", f"SELECT array_agg(id) FROM {table}") == [2]
+
+
+async def test_a_restored_shard_gets_the_reference_rows_that_it_lacks(empty, tmp_path):
+    await open_shop(empty, tmp_path)
+    copy = await empty.value("co", "SELECT shard_name('customer', get_shard_id_for_distribution_column('customer'))")
+    for name in ("s1", "s2"):
+        async with empty.connect(name) as shard:
+            await shard.execute("SET citus.enable_manual_changes_to_shards = on; SET search_path = public")
+            await shard.execute(f"UPDATE {copy} SET avatar = NULL")
+        await repair_restored_shard(empty.members, name)
+        assert await empty.unequal_copies() == []
 
 
 async def test_an_image_that_cannot_connect_to_itself_is_reported(empty):

@@ -26,9 +26,10 @@ _FOREIGN_KEYS = """
     SELECT relname, conname FROM pg_constraint JOIN pg_class c ON c.oid = conrelid
     WHERE contype = 'c' AND coninhcount = 0 AND strpos(conbin::text, $1) > 0 ORDER BY 1, 2
 """
+# The driver knows oid[], but would look up int[] in each new session, which is slow with many tables.
 _UNIQUE_KEYS = """
     SELECT c.relname, i.relname
-    FROM unnest($1::oid[], $2::int[]) AS sharded (relation, shard_key)
+    FROM unnest($1::oid[], $2::oid[]::int[]) AS sharded (relation, shard_key)
     JOIN pg_index ON indrelid = relation JOIN pg_class c ON c.oid = indrelid JOIN pg_class i ON i.oid = indexrelid
     WHERE (indisunique OR indisexclusion) AND NOT i.relispartition
       AND shard_key <> ALL ((indkey::int2[])[0:indnkeyatts - 1])

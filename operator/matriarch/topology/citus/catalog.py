@@ -14,7 +14,7 @@ from matriarch.topology.citus.schema import ForeignKey, Relation
 
 _RELATIONS = f"""
     SELECT c.oid, nspname, relname, relkind = 'p' AS is_partitioned, pg_has_role($1, relowner, 'USAGE') AS is_owned,
-           ARRAY(SELECT ROW(attname::text, format_type(atttypid, NULL)) FROM pg_attribute
+           ARRAY(SELECT ARRAY[attname::text, format_type(atttypid, NULL)] FROM pg_attribute
                  WHERE attrelid = c.oid AND attnum > 0 AND NOT attisdropped) AS columns,
            ARRAY(SELECT attname::text FROM pg_attribute JOIN pg_type t ON t.oid = atttypid
                  LEFT JOIN pg_collation l ON l.oid = attcollation

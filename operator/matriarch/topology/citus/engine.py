@@ -52,6 +52,12 @@ _ENUM_CASTS = """
     SELECT format('SET LOCAL citus.enable_ddl_propagation = off; ALTER FUNCTION pg_catalog.%I IMMUTABLE', proname)
     FROM pg_proc WHERE oid IN ('enum_in'::regproc, 'enum_out'::regproc) AND provolatile <> 'i'
 """
+# Citus adds this function to every scan of pg_class. At its declared cost it runs before the query's own conditions,
+# and a driver's look-up of a type then takes seconds in a database with hundreds of tables.
+_SHARD_FILTER_COST = """
+    SELECT format('SET LOCAL citus.enable_ddl_propagation = off; ALTER FUNCTION %s COST 10', oid::regprocedure)
+    FROM pg_proc WHERE oid = to_regproc('pg_catalog.relation_is_a_known_shard') AND procost < 10
+"""
 
 
 def parameters(role: Role) -> Mapping[str, str]:
@@ -104,7 +110,7 @@ async def _reconcile(coordinator: Connection, members: Members, journal: Journal
     await _install(coordinator, topology.members[0])
     if not topology.converting:
         await ddl_guard.install(coordinator, topology)
-    for (statement,) in await coordinator.fetch(_ENUM_CASTS):
+    for (statement,) in await coordinator.fetch(f"{_ENUM_CASTS} UNION ALL {_SHARD_FILTER_COST}"):
         await coordinator.execute(statement)
     facts, problems = await _visit_shards(coordinator, members)
     nodes = match_nodes(await read_nodes(coordinator), shards, facts)
