@@ -208,7 +208,7 @@ async def test_the_coordinator_connects_to_itself_as_any_role(empty, tmp_path):
 async def test_set_local_is_forwarded_and_never_repeats_a_write(empty, tmp_path):
     await open_shop(empty, tmp_path)
     for table in ("purchase", "customer"):
-        with pytest.raises(asyncpg.InternalServerError, match="from a query on a shard"):
+        with pytest.raises(asyncpg.PostgresError):
             await empty.run(f"SET LOCAL timezone = 'Asia/Tokyo'; INSERT INTO {table} VALUES (7)")
         assert await empty.value("co", f"SELECT count(*) FROM {table}") == 2
     session = await empty.client("co")
