@@ -26,12 +26,9 @@ BEGIN
     UPDATE {table} SET {assignments} WHERE ({columns}) = ({old_values});
     RETURN NULL;
 END"""
-# Like a foreign key's action, the function runs as the owner.
 _CLEAR_TRIGGER = """\
 -- This replaces ON DELETE {action}. Triggers fire by name, and this one must precede the key's RI_ConstraintTrigger.
-CREATE FUNCTION {function}() RETURNS trigger
-    LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS {body};
-REVOKE ALL ON FUNCTION {function}() FROM PUBLIC;
+CREATE FUNCTION {function}() RETURNS trigger LANGUAGE plpgsql AS {body};
 CREATE TRIGGER {trigger} AFTER DELETE ON {target}
     FOR EACH ROW EXECUTE FUNCTION {function}();"""
 
